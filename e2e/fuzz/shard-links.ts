@@ -1,14 +1,10 @@
 // Fuzz target for the links between shards.
 
 import type { Socket } from 'node:net'
-import { Executor } from '@skep/tracker/shard/forward/executor.ts'
 import { ForwarderFixture, TIMEOUT_MS } from '@skep/tracker/shard/forward/forwarder.case.ts'
 import { REQUEST_ATTEMPT, REQUEST_ID } from '@skep/tracker/shard/forward/records.ts'
-import { ShardRoutes } from '@skep/tracker/shard/ring/routes.ts'
 import { OPEN_CHANNEL } from '@skep/tracker/shard/transport/channels.ts'
 import { Link, type LinkHandlers, REQUESTS, RESPONSES } from '@skep/tracker/shard/transport/link.ts'
-import { allocateFrontEndRings } from '@skep/tracker/threads/producer.ts'
-import { allocateSharedStateBuffer, SERVING, SharedReplicaState } from '@skep/tracker/threads/state.ts'
 import { mutateBytes } from './targets/mutate.ts'
 import { defineTarget, type FuzzTarget } from './targets/parsers.ts'
 
@@ -18,13 +14,7 @@ import { defineTarget, type FuzzTarget } from './targets/parsers.ts'
  */
 export function shardLinkTarget(): FuzzTarget {
   const fixture = new ForwarderFixture()
-  const { store } = fixture.table
-  const replicaStatus = new SharedReplicaState(allocateSharedStateBuffer())
-  replicaStatus.setState(SERVING)
-  replicaStatus.setLeaseUntil(Number.POSITIVE_INFINITY)
-  const rings = allocateFrontEndRings(64, 64)
-  const limits = { requestTimeoutMs: TIMEOUT_MS, floodThreshold: 1000, seed: 1 }
-  const executor = new Executor({ store, routes: new ShardRoutes(store), replicaStatus, rings, ...limits })
+  const executor = fixture.createExecutor()
   const onFrame: LinkHandlers['onFrame'] = (_, kind, words, at, end) => {
     if (kind === REQUESTS) executor.execute(words, at, end, () => {}, fixture.nowMs)
     if (kind === RESPONSES) fixture.forwarder.receiveResponses(words, at, end, fixture.nowMs)

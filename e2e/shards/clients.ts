@@ -67,8 +67,11 @@ export async function httpAnnounce(
 }
 
 /** Scrapes over HTTP. Without info_hashes, it is a full scrape. */
-export async function httpScrape(replica: LocalReplica, infoHashes: readonly Uint8Array[]) {
-  const { status, body } = await get(replica, `/scrape?${http.scrapeQuery(infoHashes)}`)
+export async function httpScrape(replica: LocalReplica, infoHashes: readonly Uint8Array[], passkey = '') {
+  const { status, body } = await get(
+    replica,
+    `${passkey && `/${passkey}`}/scrape?${http.scrapeQuery(infoHashes)}`,
+  )
   const reply = http.strictScrapeReply(body)
   return { status, files: reply.kind === 'scrape' ? reply.files : new Map<string, http.ScrapeCounts>() }
 }
@@ -93,13 +96,13 @@ export class Browser {
   private readonly socket: WebSocket
   private received: WebMessage[] = []
 
-  private constructor(replica: LocalReplica) {
-    this.socket = new WebSocket(`ws://${HOST}:${replica.httpPort}/announce`)
+  private constructor(replica: LocalReplica, passkey: string) {
+    this.socket = new WebSocket(`ws://${HOST}:${replica.httpPort}${passkey && `/${passkey}`}/announce`)
     this.socket.onmessage = ({ data }) => this.received.push(JSON.parse(data))
   }
 
-  static async open(replica: LocalReplica): Promise<Browser> {
-    const browser = new Browser(replica)
+  static async open(replica: LocalReplica, passkey = ''): Promise<Browser> {
+    const browser = new Browser(replica, passkey)
     await once(browser.socket, 'open')
     return browser
   }

@@ -144,7 +144,7 @@ export async function checkMulticast(cluster: ShardedCluster): Promise<void> {
   assert.deepEqual([...group.responseCounts.values()], [1, 1, ...infoHashes.map(() => 1)])
 }
 
-export async function checkPasskeys(cluster: ShardedCluster): Promise<void> {
+export async function checkPasskeys(cluster: ShardedCluster): Promise<string> {
   const edge = cluster.replicas.at(-1)!
   const torrents = await newTorrentPerShard(cluster)
   await cluster.control('ChangeSettings', { passkeys: 'PASSKEY_MODE_REQUIRED' })
@@ -171,7 +171,11 @@ export async function checkPasskeys(cluster: ShardedCluster): Promise<void> {
   const { transfers = [], nextCursor } = await edge.control<Feed>('ReadTransfers', {})
   assert.equal(transfers.filter(({ uploadedBytes }) => uploadedBytes === '1000').length, torrents.length)
   assert.deepEqual((await cluster.control<Feed>('ReadTransfers', { cursor: nextCursor })).transfers ?? [], [])
-  await cluster.control('RevokePasskey', { name: 'ann' })
+  const browser = await Browser.open(edge, text)
+  assert.equal(Object.keys(await browser.scrape(torrents)).length, torrents.length)
+  browser.close()
+  assert.equal((await httpScrape(edge, torrents, text)).files.size, torrents.length)
+  const revocationMs = await measureRevocation(cluster, 'ann', text)
   await waitForAll('failure', text, { event: '' })
   await cluster.control('ChangeSettings', { passkeys: 'PASSKEY_MODE_OFF' })
   for (const replica of cluster.replicas)
@@ -180,6 +184,34 @@ export async function checkPasskeys(cluster: ShardedCluster): Promise<void> {
       TIMEOUT_MS,
       async () => (await httpAnnounce(replica, { infoHash: randomId() })).kind === 'announce',
     )
+  return `all ${cluster.replicas.length} replicas rejected a passkey ${revocationMs.toFixed(0)} ms after the call that revoked it`
+}
+
+/**
+ * Revokes a passkey. Resolves with the time until every replica rejects it for a torrent of its own shard.
+ */
+async function measureRevocation(cluster: ShardedCluster, name: string, passkey: string): Promise<number> {
+  const torrents = await newTorrentPerShard(cluster)
+  const startMs = performance.now()
+  await cluster.control('RevokePasskey', { name })
+  const waitForRejection = (replica: LocalReplica, infoHash: Uint8Array) =>
+    until(
+      `${replica.name} rejects the passkey`,
+      TIMEOUT_MS,
+      async () => {
+        const { status, files } = await httpScrape(replica, [infoHash], passkey)
+        return status === 200 && files.size === 0
+      },
+      20,
+    )
+  await Promise.all(
+    [...cluster.shards.keys()]
+      .sort()
+      .flatMap((id, i) =>
+        cluster.shards.get(id)!.replicas.map((replica) => waitForRejection(replica, torrents[i]!)),
+      ),
+  )
+  return performance.now() - startMs
 }
 
 /** Kills all but one replica of a shard. Only its own torrents may be affected, at any replica. */

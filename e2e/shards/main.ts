@@ -54,7 +54,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     title: 'aria2 and libtorrent download during a migration',
     isFull: true,
     run: ({ cluster, resharding, folder }) =>
-      resharding.withLoad(() => downloadDuringMigration(cluster, folder, 4)),
+      resharding.withBusyLeaders(() => downloadDuringMigration(cluster, folder, 4)),
   },
   k6: { title: 'k6', isFull: true, run: ({ cluster, folder }) => runK6(cluster, folder) },
 }
@@ -83,6 +83,7 @@ await runSuite<Options>(command, {
     const { folder } = suite
     const flags = [
       '--allow-private-ips=on',
+      '--allow-faults=on',
       '--full-scrape=on',
       '--udp-max-response-size=1472B',
       '--memory=64MiB',

@@ -16,6 +16,14 @@ const TORRENT_COUNT = 200
 const BROWSER_TORRENT_COUNT = 24
 const ACKS_BEFORE_CHANGE = 200
 const SOURCE_ADDRESSES = ['127.0.1.1', '127.0.1.2', '127.0.1.3', '127.0.1.4']
+const BUSY_RATE_PER_LEADER = 600
+
+const endpointOf = ({ name, udpPort }: LocalReplica): ReplicaEndpoint => ({
+  name,
+  address: HOST,
+  port: udpPort,
+  faultInjected: false,
+})
 
 /** The clients that stay connected while the shards change. */
 export class Resharding {
@@ -65,16 +73,22 @@ export class Resharding {
     })
   }
 
-  /** Runs `act` under load, which makes migrations take small steps. */
-  withLoad<T>(act: () => Promise<T>): Promise<T> {
-    this.users.start()
-    return act().finally(() => this.users.stop())
+  /** Runs `act` while all leaders are busy, which makes migrations take small steps. */
+  async withBusyLeaders<T>(act: () => Promise<T>): Promise<T> {
+    const leaders = await Promise.all([...this.cluster.shards.values()].map((shard) => shard.waitForLeader()))
+    const endpoints = leaders.map(endpointOf)
+    const users = new Users(
+      this.client,
+      () => endpoints,
+      new Random(1),
+      BUSY_RATE_PER_LEADER * leaders.length,
+    )
+    users.start()
+    return await act().finally(() => users.stop())
   }
 
   private endpoints(): ReplicaEndpoint[] {
-    return this.cluster.replicas
-      .filter((replica) => !this.unavailable.has(replica))
-      .map(({ name, udpPort }) => ({ name, address: HOST, port: udpPort, faultInjected: false }))
+    return this.cluster.replicas.filter((replica) => !this.unavailable.has(replica)).map(endpointOf)
   }
 
   private async underLoad(change: () => Promise<void>): Promise<string> {

@@ -14,6 +14,7 @@ import { CLIENTS, type Client } from '../clients/drivers/programs.ts'
 import { HOST, httpScrape, TIMEOUT_MS } from './clients.ts'
 
 const CONTENT_BYTES = 4 << 20
+const TARGET_DISK_DELAY_MS = 100
 const K6_RUNNER = join(import.meta.dirname, '../../load/bench/k6/run.ts')
 const K6_SCENARIOS = ['steady', 'churn', 'scrape-storm', 'http', 'websocket']
 const K6_SECONDS = 5
@@ -22,7 +23,8 @@ export const DOWNLOAD_CLIENTS = CLIENTS.filter(({ name }) => name === 'aria2' ||
 
 /**
  * Starts a seeder per client, and a downloader of the other client once the torrent's slot has moved. The
- * seeders announced to the old owner, so the downloaders find them only if their peers were migrated.
+ * seeders announced to the old owner, so the downloaders find them only if their peers were migrated. The
+ * target has a slow disk until the downloads are complete, so that the migration outlasts them.
  */
 export async function downloadDuringMigration(
   cluster: ShardedCluster,
@@ -30,6 +32,15 @@ export async function downloadDuringMigration(
   shard: number,
 ): Promise<string> {
   await cluster.startShard(shard, 1)
+  const slowDownTarget = (durationMs: number) =>
+    cluster.shards
+      .get(shard)!
+      .replicas[0]!.control('InjectFault', {
+        own: 'OWN_FAULT_SLOW_DISK',
+        delayMs: TARGET_DISK_DELAY_MS,
+        durationMs,
+      })
+  await slowDownTarget(600_000)
   const programs: Program[] = []
   const start = async (client: Client, name: string, seeding: boolean): Promise<void> => {
     const side = join(folder, `${name}-${seeding ? 'seeder' : 'downloader'}`)
@@ -45,8 +56,8 @@ export async function downloadDuringMigration(
   }
   try {
     // The plan shows which slots will move. It is canceled until the seeders have announced.
-    const moves = await cluster.addShards([shard])
-    await cluster.control('CancelMigrations')
+    await cluster.addShards([shard])
+    const { moves } = await cluster.control<{ moves: SlotMove[] }>('CancelMigrations')
     const replica = cluster.replicas[0]!
     const urls = [`udp://${HOST}:${replica.udpPort}/announce`, `http://${HOST}:${replica.httpPort}/announce`]
     const contents: Content[] = []
@@ -75,6 +86,8 @@ export async function downloadDuringMigration(
       return (await cluster.control<ShardList>('ListShards')).pendingSlots ?? 0
     }
     const pendingSlots = await Promise.all(contents.map(download))
+    assert.ok(Math.min(...pendingSlots) > 0, 'the migration ended before the downloads')
+    await slowDownTarget(0)
     await cluster.waitUntilBalanced()
     return `${pendingSlots.join(' and ')} slots were still to move when the downloads completed`
   } finally {
@@ -89,7 +102,8 @@ async function makeMovingContent(
   name: string,
   moves: readonly SlotMove[],
 ): Promise<Content> {
-  const early = moves.flatMap(({ slots }) => slots.slice(0, slots.length / 2))
+  // The step that was in progress at the cancellation may still move the very first ones.
+  const early = moves[0]!.slots.slice(16, 64)
   mkdirSync(join(folder, `${name}-seeder`), { recursive: true })
   for (let seed = 1; ; seed++) {
     const content = await makeContent(join(folder, `${name}-seeder`, name), name, CONTENT_BYTES, seed)

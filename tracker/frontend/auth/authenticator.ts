@@ -78,6 +78,11 @@ export class Authenticator {
     return passkeyMode(this.store)
   }
 
+  /** Like `lastAdmittedCredentialId`, but 0 while passkeys are off, when callers skip `authenticate`. */
+  get admittedCredentialNumber(): number {
+    return this.passkeyMode === PASSKEYS_OFF ? 0 : this.lastAdmittedCredentialId
+  }
+
   /**
    * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns AUTH_ACCEPTED
    * or a rejection code (rejections.ts).

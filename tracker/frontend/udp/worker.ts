@@ -7,6 +7,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { createChangeAdmission } from '../../ratelimit/admission.ts'
 import { LonelyPeerIntervals } from '../../ratelimit/lonely-peers.ts'
 import { ForwardQueue } from '../../shard/forward/queue.ts'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -110,14 +111,14 @@ function createWorkerLoop(
 }
 
 const createForwardedRequests = (
-  { forwardQueue, limits }: UdpWorkerConfig,
+  { forwardQueue, limits, seed }: UdpWorkerConfig,
   store: Store,
   { wordsPerReplyAddress }: PendingCommits,
 ): ForwardedRequests | null =>
   forwardQueue === null
     ? null
     : new ForwardedRequests(
-        new ForwardQueue(forwardQueue, store, limits.requestTimeoutMs),
+        new ForwardQueue(forwardQueue, new ShardRoutes(store), limits.requestTimeoutMs, seed),
         wordsPerReplyAddress,
       )
 

@@ -21,6 +21,11 @@ export class WebPasskeys {
     this.authenticator = new Authenticator(store)
   }
 
+  /** The number of the most recently authenticated passkey, or 0. */
+  get admittedCredentialNumber(): number {
+    return this.authenticator.admittedCredentialNumber
+  }
+
   reloadCredentials(): void {
     this.authenticator.refreshClock()
   }

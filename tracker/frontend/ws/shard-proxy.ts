@@ -166,13 +166,19 @@ export class ShardProxy {
   }
 
   /** Responds to a scrape. Torrents of unavailable shards are left out. */
-  async scrape(client: Client, infoHashes: readonly string[], intervalSeconds: number): Promise<void> {
+  async scrape(
+    client: Client,
+    infoHashes: readonly string[],
+    credentialNumber: number,
+    intervalSeconds: number,
+  ): Promise<void> {
     const { shards, counts, now } = this.options
     const words = new Int32Array(infoHashes.length * 5)
     Buffer.from(words.buffer).write(infoHashes.join(''), 'latin1')
     counts.forwarded++
     const files = new Map<string, SwarmCounts>()
-    for (const [i, swarm] of (await shards.scrape(words, infoHashes.length, now())).entries())
+    const sender = { address: client.from, credentialNumber }
+    for (const [i, swarm] of (await shards.scrape(words, infoHashes.length, sender, now())).entries())
       if (swarm !== null) files.set(infoHashes[i]!, swarm)
     counts[files.size === 0 ? 'forwardFailed' : 'responses']++
     client.send(

@@ -244,7 +244,12 @@ export class WebTracker {
     const { announcer, changeRecord, infoHashAndPeerIdBytes } = this
     const { shardProxy } = this.options
     if (shardProxy?.isSharded === true)
-      return void shardProxy.scrape(client, infoHashes, this.intervalSeconds)
+      return void shardProxy.scrape(
+        client,
+        infoHashes,
+        this.passkeys.admittedCredentialNumber,
+        this.intervalSeconds,
+      )
     const files = new Map<string, { seeders: number; leechers: number; completed: number }>()
     for (const infoHash of infoHashes) {
       infoHashAndPeerIdBytes.write(infoHash, 0, 'latin1')

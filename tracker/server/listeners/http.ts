@@ -17,6 +17,7 @@ import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
+import { CONFIG_SHARD } from '../../shard/ring/ring.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ApiAuthenticator } from './api-auth.ts'
 import { ControlRelay, type ControlRelayOptions } from './control-relay.ts'
@@ -26,7 +27,7 @@ import { webUiFile } from './web-ui.ts'
 type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets' | 'tls'> & {
   readonly namedPeers: NamedPeers
   readonly shards: ShardClient
-  readonly shardAdmin: Pick<ShardAdmin, 'list'>
+  readonly shardAdmin: Pick<ShardAdmin, 'list' | 'findConfigLeader'>
   readonly tls: PublicTlsSettings | null
   readonly controlHost: string
   readonly log: Logger
@@ -56,6 +57,7 @@ export function createControlRelay(
   { tls, controlHost }: Pick<HttpPortOptions, 'tls' | 'controlHost'>,
   { watchedNetworkKeys, tokens, port }: ControlApiAccess,
   listMembers: ControlRelayOptions['listMembers'],
+  findConfigLeader: ControlRelayOptions['findConfigLeader'] = async () => null,
 ) {
   const authenticator = new ApiAuthenticator(watchedNetworkKeys, tokens)
   const permissionOf = (authorization: string, address: string): RpcPermission =>
@@ -65,6 +67,7 @@ export function createControlRelay(
     permissionOf,
     pinnedCertificate: tls?.certificate ?? null,
     listMembers,
+    findConfigLeader,
     localControlEndpoint: formatEndpoint({ host: connectAddressForBindHost(controlHost), port }),
   })
   return { relay, permissionOf, authenticator }
@@ -76,7 +79,7 @@ export async function openHttp(
   controlAccess: ControlApiAccess,
   replica: ReplicaHandle,
 ): Promise<HttpAndWebSocketFrontEnds> {
-  const { relay, permissionOf, authenticator } = createControlRelay(options, controlAccess, async (name) => {
+  const listMembers = async (name: string): Promise<readonly Member[]> => {
     const { members } = await replica.status()
     if (members.some((member) => member.name === name)) return members
     // A load balancer may send the calls of one web UI to replicas of different shards.
@@ -84,7 +87,19 @@ export async function openHttp(
     return shards
       .flatMap(({ replicas = [] }) => replicas)
       .map(({ name = '', controlAddress = '' }) => ({ name, controlAddress, isLocalReplica: false }))
-  })
+  }
+  const findConfigLeader = async (): Promise<Member | null> => {
+    const leader = await options.shardAdmin.findConfigLeader()
+    if (leader === null) return null
+    const { members } = options.shards.queue.routes.localShard === CONFIG_SHARD ? await replica.status() : {}
+    return members?.find(({ name }) => name === leader.name) ?? { ...leader, isLocalReplica: false }
+  }
+  const { relay, permissionOf, authenticator } = createControlRelay(
+    options,
+    controlAccess,
+    listMembers,
+    findConfigLeader,
+  )
   const listing = startListing(
     replica.swarmTableBuffers,
     (error) =>

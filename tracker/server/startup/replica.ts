@@ -1,6 +1,7 @@
 // Composition root of a replica: starts its threads and servers, connects them, and stops them in reverse
 // order. If any part fails, the whole replica stops.
 
+import { randomInt } from 'node:crypto'
 import { loadAccessListFiles } from '../../admin/access/lists.ts'
 import { createClusterStateEditor } from '../../admin/control/changes.ts'
 import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
@@ -13,6 +14,7 @@ import { startUdpWorkers, type UdpPorts } from '../../frontend/udp/start.ts'
 import { createTopTalkersBuffer } from '../../ratelimit/top-talkers.ts'
 import { ShardClient } from '../../shard/forward/client.ts'
 import { ForwardQueue } from '../../shard/forward/queue.ts'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
@@ -161,7 +163,12 @@ async function startReplicaThreadAndUdp(
   const store = new Store(replica.swarmTableBuffers)
   const topTalkers = createTopTalkersBuffer()
   const forwardQueues = shardFrontEnds.queues
-  const mainQueue = new ForwardQueue(forwardQueues.at(-1)!, store, config.requestTimeoutMs)
+  const mainQueue = new ForwardQueue(
+    forwardQueues.at(-1)!,
+    new ShardRoutes(store),
+    config.requestTimeoutMs,
+    randomInt(2 ** 31),
+  )
   const shared = {
     forwardQueues,
     shards: new ShardClient(mainQueue, shardChannels),

@@ -7,7 +7,7 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import * as proto from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Store } from '../../swarm/table/store.ts'
-import { type AdminRequest, ShardCaller } from '../control/calls.ts'
+import { type AdminRequest, type ReplicaReport, ShardCaller } from '../control/calls.ts'
 import { handleRequestWithoutShards } from '../control/coordinator.ts'
 import { sendCallsOver } from '../control/encoding.ts'
 import { collectLoad, type DeploymentLoad } from '../control/load.ts'
@@ -135,11 +135,16 @@ export class ShardAdmin {
     return { slot, shard, addresses, ...(move === undefined ? {} : { movingTo: move.to }) }
   }
 
+  /** Returns the leader of shard 0, or null if there are no other shards or it is unreachable. */
+  async findConfigLeader(): Promise<Pick<ReplicaReport, 'name' | 'controlAddress'> | null> {
+    const { replicas } = await this.collectLoad()
+    return replicas.find(({ shard, report }) => shard === CONFIG_SHARD && report?.isLeader)?.report ?? null
+  }
+
   /** Returns a message that says where to change the configuration, or '' if this replica is in shard 0. */
   async configRedirectMessage(): Promise<string> {
     if (this.routes.localShard === CONFIG_SHARD) return ''
-    const { replicas } = await this.collectLoad()
-    const leader = replicas.find(({ shard, report }) => shard === CONFIG_SHARD && report?.isLeader)?.report
+    const leader = await this.findConfigLeader()
     const where = leader?.controlAddress ? ` through its control API at ${leader.controlAddress}` : ''
     const advice = leader ? `send the request to ${leader.name}${where}` : 'retry there once it has a leader'
     return `only shard 0 changes the configuration: ${advice}`

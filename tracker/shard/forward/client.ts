@@ -2,7 +2,7 @@
 // callbacks and event loop scheduling to a forward queue.
 
 import type { ShardChannels } from '../transport/channels.ts'
-import type { ForwardQueue } from './queue.ts'
+import type { ForwardQueue, ScrapeClient } from './queue.ts'
 import * as records from './records.ts'
 
 const SLEEP_FLAG_WORD_INDEX = 32
@@ -36,7 +36,9 @@ export class ShardClient {
     return routes.ownerOf(routes.slotOf(infoHash, 0))
   }
 
-  /** Forwards the announce whose change record is at words[at]. Returns false if the queue is full. */
+  /**
+   * Forwards the announce whose change record is at words[at]. Returns false if the queue has no room for it.
+   */
   announce(
     words: Int32Array,
     at: number,
@@ -44,17 +46,26 @@ export class ShardClient {
     arrivedMs: number,
     done: ResponseCallback,
   ): boolean {
-    if (this.queue.freeEntryCount === 0) return false
-    this.awaitResponse(this.queue.queueAnnounce(words, at, options, arrivedMs), done)
-    return true
+    const entry = this.queue.tryQueueAnnounce(words, at, options, arrivedMs)
+    if (entry >= 0) this.awaitResponse(entry, done)
+    return entry >= 0
   }
 
-  /** Resolves with the counts of `count` consecutive info_hashes, or null for those that are unavailable. */
-  scrape(infoHashes: Int32Array, count: number, arrivedMs: number): Promise<(SwarmCounts | null)[]> {
+  /**
+   * Resolves with the counts of `count` consecutive info_hashes. They are null for a torrent whose shard is
+   * unavailable or rejects the client's credential.
+   */
+  scrape(
+    infoHashes: Int32Array,
+    count: number,
+    client: ScrapeClient,
+    arrivedMs: number,
+  ): Promise<(SwarmCounts | null)[]> {
     const scrapeOne = (_: unknown, i: number): Promise<SwarmCounts | null> =>
       new Promise((resolve) => {
-        if (this.queue.freeEntryCount === 0) return resolve(null)
-        this.awaitResponse(this.queue.queueScrape(infoHashes, i * 5, arrivedMs), (response) =>
+        const entry = this.queue.tryQueueScrape(infoHashes, i * 5, client, arrivedMs)
+        if (entry < 0) return resolve(null)
+        this.awaitResponse(entry, (response) =>
           resolve(response[records.RESPONSE_STATUS] === records.STATUS_OK ? swarmCountsOf(response) : null),
         )
       })

@@ -97,16 +97,29 @@ export class Executor {
         this.finishResponse(records.STATUS_MOVED, routes.ownerOf(slot))
       else if ((words[at + records.REQUEST_OPTIONS]! & records.SCRAPE_FLAG) === 0)
         this.announce(words, at, slot, sink, nowMs)
-      else {
-        this.announcer.scrape(words, at + CHANGE_INFO_HASH_OFFSET)
-        this.finishResponse(STATUS_OK)
-      }
+      else this.scrape(words, at)
     }
     this.flushOutput()
     this.peerRefreshRing.publishToConsumer()
     this.pendingChanges.publishToReplicaThread(replicaStatus)
     const halfRing = this.peerRefreshRing.words.length >> 1
     if (this.peerRefreshRing.freeWordCount(halfRing) < halfRing) replicaStatus.wakeReplicaThread()
+  }
+
+  private scrape(words: Int32Array, at: number): void {
+    if (!this.reauthenticate(words, at)) return
+    this.announcer.scrape(words, at + CHANGE_INFO_HASH_OFFSET)
+    this.finishResponse(STATUS_OK)
+  }
+
+  /**
+   * Checks a request's credential again, because the forwarding replica may have no lease and out-of-date
+   * passkeys. Returns false if it has rejected the request.
+   */
+  private reauthenticate(words: Int32Array, at: number): boolean {
+    const verdict = this.authenticator.reauthenticateChange(words, at)
+    if (verdict !== AUTH_ACCEPTED) this.finishResponse(records.STATUS_UNAUTHORIZED, verdict)
+    return verdict === AUTH_ACCEPTED
   }
 
   private announce(words: Int32Array, at: number, slot: number, sink: ResponseSink, nowMs: number): void {
@@ -121,9 +134,7 @@ export class Executor {
       if (!announcer.isClientInSwarm)
         return void this.finishResponse(records.STATUS_UNAUTHORIZED, PASSKEY_NOT_SENT_OVER_UDP)
     }
-    // The forwarding replica may have no lease, and its passkeys are then out of date.
-    const verdict = this.authenticator.reauthenticateChange(words, at)
-    if (verdict !== AUTH_ACCEPTED) return void this.finishResponse(records.STATUS_UNAUTHORIZED, verdict)
+    if (!this.reauthenticate(words, at)) return
     const decision = announcer.announce(
       words,
       at,

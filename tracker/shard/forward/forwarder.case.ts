@@ -2,8 +2,12 @@
 // owner are the first word of its info_hash.
 
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
-import { CHANGE_INFO_HASH_OFFSET, KIND_PUT_PEER } from '../../swarm/table/change.ts'
+import { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
+import { allocateFrontEndRings } from '../../threads/producer.ts'
+import { allocateSharedStateBuffer, SERVING, SharedReplicaState } from '../../threads/state.ts'
+import { ShardRoutes } from '../ring/routes.ts'
+import { Executor } from './executor.ts'
 import { Forwarder } from './forwarder.ts'
 import { allocateForwardQueues, ForwardQueue } from './queue.ts'
 import * as records from './records.ts'
@@ -16,38 +20,60 @@ export class ForwarderFixture {
   readonly table = bootstrappedTable(tableLimitsForMemory(1 << 20, false))
   readonly queue: ForwardQueue
   readonly forwarder: Forwarder
-  /** Shards without a replica that serves requests. */
-  readonly unavailableShards = new Set<number>()
+  /** The number of recipients of each shard. */
+  readonly recipientCounts = new Array<number>(SHARD_COUNT).fill(1)
   /** The batches that were sent and not yet taken. The link to shard N has the number N + 1. */
-  batches: { readonly shard: number; readonly requests: Int32Array[] }[] = []
+  batches: { readonly shard: number; readonly replica: number; readonly requests: Int32Array[] }[] = []
   nowMs: number
 
   constructor(nowMs = 0) {
     const queues = allocateForwardQueues([])
     this.nowMs = nowMs
-    this.queue = new ForwardQueue(queues[0]!, this.table.store, TIMEOUT_MS)
-    const send = (shard: number) => (words: Int32Array, count: number) => {
+    const routes = Object.assign(new ShardRoutes(this.table.store), {
+      slotOf: (words: Int32Array, at: number) => words[at]!,
+      ownerOf: (slot: number) => slot,
+      shards: () => new Array(SHARD_COUNT),
+    })
+    this.queue = new ForwardQueue(queues[0]!, routes, TIMEOUT_MS, 1)
+    const send = (shard: number, replica: number) => (words: Int32Array, count: number) => {
       const requestAt = (_: unknown, i: number) =>
         words.slice(i * records.REQUEST_WORDS, (i + 1) * records.REQUEST_WORDS)
-      this.batches.push({ shard, requests: Array.from({ length: count / records.REQUEST_WORDS }, requestAt) })
+      this.batches.push({
+        shard,
+        replica,
+        requests: Array.from({ length: count / records.REQUEST_WORDS }, requestAt),
+      })
     }
     this.forwarder = new Forwarder({
       queues,
-      routes: { slotOf: (words, at) => words[at]!, ownerOf: (slot) => slot },
-      shardCount: () => SHARD_COUNT,
-      recipientOf: (shard) =>
-        this.unavailableShards.has(shard)
-          ? null
-          : { linkNumber: shard + 1, clockOffsetMs: CLOCK_OFFSET_MS, send: send(shard) },
+      routes,
+      recipientsOf: (shard) =>
+        Array.from({ length: this.recipientCounts[shard] ?? 0 }, (_, replica) => ({
+          linkNumber: shard + 1,
+          clockOffsetMs: CLOCK_OFFSET_MS,
+          send: send(shard, replica),
+        })),
     })
   }
 
-  /** Queues an announce for a torrent of a shard, and returns its entry. */
-  announce(shard: number): number {
+  /** Queues an announce for a torrent of a shard, and returns its entry or -1. */
+  announce(shard: number, ipv4Address = 0): number {
     const record = new Int32Array(records.REQUEST_OPTIONS)
     record[0] = KIND_PUT_PEER
     record[CHANGE_INFO_HASH_OFFSET] = shard
-    return this.queue.queueAnnounce(record, 0, records.FAMILIES_MASK, this.nowMs)
+    record[CHANGE_ADDRESS_OFFSET] = ipv4Address
+    return this.queue.tryQueueAnnounce(record, 0, records.FAMILIES_MASK, this.nowMs)
+  }
+
+  /** Returns an executor that holds a lease and serves every slot of `table`. */
+  createExecutor(): Executor {
+    const { store } = this.table
+    const replicaStatus = new SharedReplicaState(allocateSharedStateBuffer())
+    replicaStatus.setState(SERVING)
+    replicaStatus.setLeaseUntil(Number.POSITIVE_INFINITY)
+    const rings = allocateFrontEndRings(64, 64)
+    const limits = { requestTimeoutMs: TIMEOUT_MS, floodThreshold: 1000, seed: 1 }
+    return new Executor({ store, routes: new ShardRoutes(store), replicaStatus, rings, ...limits })
   }
 
   /** Advances the time, runs the forwarder, and returns the batches that it sent. */

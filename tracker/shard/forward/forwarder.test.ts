@@ -2,11 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
+import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
+import { settingsEntry } from '../../swarm/entries/entry.ts'
+import { CHANGE_ADDRESS_OFFSET } from '../../swarm/table/change.ts'
 import { CLOCK_OFFSET_MS, ForwarderFixture, SHARD_COUNT, TIMEOUT_MS } from './forwarder.case.ts'
 import { QUEUE_ENTRIES } from './queue.ts'
 import * as records from './records.ts'
 
-const { STATUS_BUSY, STATUS_MOVED, STATUS_OK, STATUS_UNAVAILABLE, STATUS_UNKNOWN } = records
+const { STATUS_MOVED, STATUS_OK, STATUS_UNAUTHORIZED, STATUS_UNAVAILABLE, STATUS_UNKNOWN } = records
+
+const SHARE = QUEUE_ENTRIES / SHARD_COUNT
 
 const sizesOf = (batches: ForwarderFixture['batches']) =>
   batches.map(({ shard, requests }) => [shard, requests.length])
@@ -60,7 +66,7 @@ test('a request on a lost link is sent again, and its outcome is unknown if that
   f.respond(other!.requests[0]!, STATUS_OK)
   f.takeResponses()
   f.forwarder.checkRequestsInFlight(f.nowMs, 2)
-  f.unavailableShards.add(1)
+  f.recipientCounts[1] = 0
   f.forward(TIMEOUT_MS)
   assert.deepEqual(f.takeResponses(), [[entry, STATUS_UNKNOWN]])
 })
@@ -77,21 +83,96 @@ test('a late response is not given to the next client that uses the same entry',
   assert.deepEqual(f.takeResponses(), [])
 })
 
+/** Calls `tryQueue` until it fails, and returns the number of requests that it queued. */
+function fill(tryQueue: (n: number) => number): number {
+  let count = 0
+  while (tryQueue(count) >= 0) count++
+  return count
+}
+
 test('a shard without a quorum takes only its share of the queue', () => {
   const f = new ForwarderFixture()
-  f.unavailableShards.add(1)
-  for (let i = 0; i < QUEUE_ENTRIES / SHARD_COUNT; i++) f.announce(1)
-  const rejected = f.announce(1)
+  f.recipientCounts[1] = 0
+  assert.equal(
+    fill((address) => f.announce(1, address)),
+    SHARE,
+  )
   f.announce(2)
-  assert.deepEqual([sizesOf(f.forward()), f.takeResponses()], [[[2, 1]], [[rejected, STATUS_BUSY]]])
-  f.unavailableShards.clear()
-  assert.equal(f.forward(10).flatMap(({ requests }) => requests).length, QUEUE_ENTRIES / SHARD_COUNT)
+  assert.deepEqual(sizesOf(f.forward()), [[2, 1]])
+  f.recipientCounts[1] = 1
+  assert.equal(f.forward(10).flatMap(({ requests }) => requests).length, SHARE)
+})
+
+test('clients that flood a slow shard leave room for others, and get their share back', () => {
+  const f = new ForwarderFixture()
+  const scrape = (words: number[], v6 = false) =>
+    f.queue.tryQueueScrape(
+      Int32Array.of(1, 0, 0, 0, 0),
+      0,
+      { address: { v6, words }, credentialNumber: 0 },
+      f.nowMs,
+    )
+  for (let round = 0; round < 2; round++) {
+    assert.equal(
+      fill((host) => scrape([7, 7, 0, host], true)),
+      (SHARE * 3) / 8,
+      'an IPv6 /64 is one client',
+    )
+    assert.ok(scrape([7, 8, 0, 0], true) >= 0)
+    for (let address = 1; address <= 4; address++) assert.ok(fill(() => f.announce(1, address)) > 0)
+    assert.ok(f.announce(1, 5) >= 0)
+    assert.equal(
+      fill(() => f.announce(2, 1)),
+      (SHARE * 3) / 4,
+    )
+    f.forward(TIMEOUT_MS + 1)
+    f.takeResponses()
+  }
+})
+
+test('all recipients of a shard get requests, and each client keeps to one', () => {
+  const f = new ForwarderFixture()
+  f.recipientCounts[1] = 5
+  const addressesByReplica = () => {
+    for (let address = 0; address < 1000; address++) f.announce(1, address)
+    const batches = f.forward().sort((a, b) => a.replica - b.replica)
+    return batches.map(({ requests }) => requests.map((request) => request[CHANGE_ADDRESS_OFFSET]))
+  }
+  const first = addressesByReplica()
+  assert.deepEqual(
+    first.map(({ length }) => length > 150),
+    [true, true, true, true, true],
+  )
+  assert.deepEqual(addressesByReplica(), first)
 })
 
 test('every request gets a response even if the front end reads none for a while', () => {
   const f = new ForwarderFixture()
-  for (let i = 0; i < QUEUE_ENTRIES; i++) f.announce(i % SHARD_COUNT)
+  for (let shard = 0; shard < SHARD_COUNT; shard++) fill((address) => f.announce(shard, address))
   for (const request of f.forward().flatMap(({ requests }) => requests)) f.respond(request, STATUS_OK, 0, 300)
   assert.equal(new Set(f.takeResponses().map(([entry]) => entry)).size, QUEUE_ENTRIES)
-  assert.equal(f.queue.freeEntryCount, QUEUE_ENTRIES)
+  assert.equal(f.queue.pendingCount, 0)
+})
+
+test('the owning shard rejects a scrape whose passkey it has revoked or requires', () => {
+  const f = new ForwarderFixture()
+  const { store, apply } = f.table
+  const executor = f.createExecutor()
+  const scrape = (credentialNumber: number) => {
+    f.queue.tryQueueScrape(new Int32Array(5), 0, { address: null, credentialNumber }, f.nowMs)
+    const request = f.forward()[0]!.requests[0]!
+    const receive = (words: Int32Array, count: number) =>
+      f.forwarder.receiveResponses(words, 0, count, f.nowMs)
+    executor.execute(request, 0, request.length, receive, f.nowMs)
+    return f.takeResponses()[0]![1]
+  }
+  assert.equal(scrape(0), STATUS_OK)
+  const passkey = { kind: 'passkey', name: 'ann' } as const
+  const initialSigningKeyBytes = new Uint8Array(64).fill(1)
+  apply.apply(addCredentialEntry({ ...passkey, createdAtSeconds: 0, proposalId: 0, initialSigningKeyBytes }))
+  apply.apply(settingsEntry({ passkeys: 'required' }))
+  const { number } = findCredentialByName(store, 'passkey', 'ann')!
+  assert.deepEqual([scrape(number), scrape(0)], [STATUS_OK, STATUS_UNAUTHORIZED])
+  apply.apply(revokeCredentialEntry(passkey))
+  assert.equal(scrape(number), STATUS_UNAUTHORIZED)
 })

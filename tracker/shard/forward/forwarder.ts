@@ -9,23 +9,27 @@
 import { writeSync } from 'node:fs'
 import { CHANGE_INFO_HASH_OFFSET } from '../../swarm/table/change.ts'
 import { WordRing } from '../../threads/ring.ts'
-import { ENTRY_WORDS, type ForwardQueueBuffers, QUEUE_ENTRIES } from './queue.ts'
+import {
+  ENTRY_CLIENT_HASH,
+  ENTRY_SHARD,
+  ENTRY_WORDS,
+  type ForwardQueueBuffers,
+  QUEUE_ENTRIES,
+} from './queue.ts'
 import * as records from './records.ts'
 
-const { REQUEST_ATTEMPT, REQUEST_DEADLINE, REQUEST_ID, REQUEST_OPTIONS, REQUEST_WORDS, SCRAPE_FLAG } = records
+const { REQUEST_ATTEMPT, REQUEST_DEADLINE, REQUEST_ID, REQUEST_WORDS } = records
 const { RESPONSE_ATTEMPT, RESPONSE_DETAIL, RESPONSE_HEADER_WORDS, RESPONSE_ID, RESPONSE_STATUS } = records
-const { STATUS_BUSY, STATUS_MOVED, STATUS_MOVED_AFTER_COMMIT, STATUS_UNAVAILABLE, STATUS_UNKNOWN } = records
+const { STATUS_MOVED, STATUS_MOVED_AFTER_COMMIT, STATUS_UNAVAILABLE, STATUS_UNKNOWN } = records
 
-// The forwarder's words of an entry, after the request.
+// The forwarder's words of an entry, after those of the front end.
 /** The number of the link on which the request is in flight, or 0. */
-const LINK_NUMBER = 28
-/** The shard whose share of the queue the request uses. */
-const CHARGED_SHARD = 29
+const LINK_NUMBER = 30
 /** The shard to which the request was last sent. */
-const ADDRESSED_SHARD = 30
-const FLAGS = 31
-const FIRST_SEEN_MS = 32
-const RETRY_AT_MS = 33
+const ADDRESSED_SHARD = 31
+const FLAGS = 32
+const FIRST_SEEN_MS = 33
+const RETRY_AT_MS = 34
 
 const FOLLOWED_MOVED_FLAG = 1
 const MAY_HAVE_BEEN_APPLIED_FLAG = 2
@@ -52,9 +56,10 @@ export type ForwarderOptions = {
     slotOf(words: Int32Array, at: number): number
     ownerOf(slot: number): number
   }
-  readonly shardCount: () => number
-  /** Returns a replica of the shard that serves requests, or null. */
-  readonly recipientOf: (shard: number, nowMs: number) => Recipient | null
+  /**
+   * Returns the replicas of a shard among which its clients are divided. It is empty if none serves requests.
+   */
+  readonly recipientsOf: (shard: number, nowMs: number) => readonly Recipient[]
 }
 
 class FrontEndQueue {
@@ -76,12 +81,6 @@ class FrontEndQueue {
   }
 }
 
-class Destination {
-  /** The IDs of the requests to send with the next batch. */
-  unsentIds: number[] = []
-  pendingCount = 0
-}
-
 const entryOffsetOf = (id: number): number => (id & (QUEUE_ENTRIES - 1)) * ENTRY_WORDS
 
 /**
@@ -92,7 +91,8 @@ export class Forwarder {
   pendingCount = 0
   private readonly options: ForwarderOptions
   private readonly queues: readonly FrontEndQueue[]
-  private readonly destinationsByShard = new Map<number, Destination>()
+  /** The IDs of the requests to send with the next batch. */
+  private readonly unsentIdsByShard = new Map<number, number[]>()
   private parkedIds: number[] = []
   private readonly batch = new Int32Array(MAX_BATCH_REQUESTS * REQUEST_WORDS)
   private readonly failure = new Int32Array(RESPONSE_HEADER_WORDS)
@@ -124,24 +124,16 @@ export class Forwarder {
     const { requestRing, entries } = queue
     const count = requestRing.readableCount()
     if (count === 0) return
-    // Each shard has an equal share of the entries, so that one without a quorum cannot take them all.
-    const share = QUEUE_ENTRIES / Math.max(2, this.options.shardCount())
     for (let i = 0; i < count; i++) {
       const entry = requestRing.words[(requestRing.head + i) & requestRing.indexMask]!
       const id = queueIndex * QUEUE_ENTRIES + entry
       const at = entry * ENTRY_WORDS
       if (entry >= queue.usedEntryCount) queue.usedEntryCount = entry + 1
-      const shard = this.ownerOf(entries, at)
-      const destination = this.destinationOf(shard)
       entries[at + REQUEST_ID] = id
-      entries[at + CHARGED_SHARD] = shard
       entries[at + FLAGS] = 0
       entries[at + FIRST_SEEN_MS] = nowMs
       this.pendingCount++
-      // Scrapes have many entries each, and may use only half of the share.
-      const limit = (entries[at + REQUEST_OPTIONS]! & SCRAPE_FLAG) === 0 ? share : share / 2
-      if (++destination.pendingCount > limit) this.fail(id, STATUS_BUSY)
-      else destination.unsentIds.push(id)
+      this.addToNextBatch(entries[at + ENTRY_SHARD]!, id)
     }
     requestRing.markWordsRead(count)
   }
@@ -153,20 +145,24 @@ export class Forwarder {
       const { entries } = this.queueOf(id)
       const at = entryOffsetOf(id)
       if (((entries[at + RETRY_AT_MS]! - nowMs) | 0) > 0) parkedIds[stillParked++] = id
-      else this.destinationOf(this.ownerOf(entries, at)).unsentIds.push(id)
+      else this.addToNextBatch(this.ownerOf(entries, at), id)
     }
     parkedIds.length = stillParked
   }
 
   private sendBatches(nowMs: number): number {
     let batchCount = 0
-    for (const [shard, destination] of this.destinationsByShard) {
-      const ids = destination.unsentIds
-      if (ids.length === 0) continue
-      destination.unsentIds = []
-      const recipient = this.options.recipientOf(shard, nowMs)
-      if (recipient !== null) batchCount++
-      this.sendTo(recipient, shard, ids, nowMs)
+    for (const [shard, ids] of this.unsentIdsByShard) {
+      this.unsentIdsByShard.delete(shard)
+      const recipients = this.options.recipientsOf(shard, nowMs)
+      batchCount += recipients.length
+      if (recipients.length <= 1) this.sendTo(recipients[0] ?? null, shard, ids, nowMs)
+      else {
+        const recipientOf = (id: number): Recipient =>
+          recipients[this.queueOf(id).entries[entryOffsetOf(id) + ENTRY_CLIENT_HASH]! % recipients.length]!
+        for (const [recipient, part] of Map.groupBy(ids, recipientOf))
+          this.sendTo(recipient, shard, part, nowMs)
+      }
     }
     return batchCount
   }
@@ -232,7 +228,7 @@ export class Forwarder {
     if (owner === entries[at + ADDRESSED_SHARD] || (entries[at + FLAGS]! & FOLLOWED_MOVED_FLAG) !== 0)
       return void this.park(id, nowMs)
     entries[at + FLAGS]! |= FOLLOWED_MOVED_FLAG
-    this.destinationOf(owner).unsentIds.push(id)
+    this.addToNextBatch(owner, id)
   }
 
   private park(id: number, nowMs: number): void {
@@ -281,7 +277,6 @@ export class Forwarder {
     responseRing.pushAll(words, at, length)
     queue.hasUnpublishedResponses = true
     entries[entryOffsetOf(id) + LINK_NUMBER] = 0
-    this.destinationOf(entries[entryOffsetOf(id) + CHARGED_SHARD]!).pendingCount--
     this.pendingCount--
   }
 
@@ -305,13 +300,10 @@ export class Forwarder {
     return routes.ownerOf(routes.slotOf(entries, at + CHANGE_INFO_HASH_OFFSET))
   }
 
-  private destinationOf(shard: number): Destination {
-    let destination = this.destinationsByShard.get(shard)
-    if (destination === undefined) {
-      destination = new Destination()
-      this.destinationsByShard.set(shard, destination)
-    }
-    return destination
+  private addToNextBatch(shard: number, id: number): void {
+    const ids = this.unsentIdsByShard.get(shard)
+    if (ids === undefined) this.unsentIdsByShard.set(shard, [id])
+    else ids.push(id)
   }
 }
 

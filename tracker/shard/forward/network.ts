@@ -8,6 +8,7 @@ import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { allocateChangeRingBuffer, allocateWordRingBuffer } from '../../threads/ring.ts'
 import { monotonicMs, type SharedReplicaState } from '../../threads/state.ts'
 import { ShardRoutes } from '../ring/routes.ts'
+import { findShard } from '../ring/topology.ts'
 import { Multiplexer, ShardChannels } from '../transport/channels.ts'
 import { type Link, REQUESTS, RESPONSES } from '../transport/link.ts'
 import { ShardLinks } from '../transport/links.ts'
@@ -93,8 +94,7 @@ export class ShardNetwork {
     this.forwarder = new Forwarder({
       queues,
       routes,
-      shardCount: () => this.links.otherShards.length + 1,
-      recipientOf: (shard, nowMs) => this.recipientOf(shard, nowMs),
+      recipientsOf: (shard, nowMs) => this.recipientsOf(shard, nowMs),
     })
     this.runForwarder()
   }
@@ -130,13 +130,22 @@ export class ShardNetwork {
     if (this.forwarder.receiveResponses(words, at, end, monotonicMs())) this.wakeForwarder()
   }
 
-  private recipientOf(shard: number, nowMs: number): Recipient | null {
+  /**
+   * Returns one replica of the shard, which keeps batches large. A shard with a hot torrent needs all its
+   * replicas, so its clients are divided among them.
+   */
+  private recipientsOf(shard: number, nowMs: number): Recipient[] {
     if (shard === this.routes.localShard)
-      return this.options.replicaStatus.canServeReads(nowMs) ? this.localRecipient : null
-    const replica = this.links.servingReplicaOf(shard, nowMs)
-    if (replica === null) return null
-    const { link, linkNumber, clockOffsetMs } = replica
-    return { linkNumber, clockOffsetMs, send: (words, count) => link!.sendWords(REQUESTS, words, count) }
+      return this.options.replicaStatus.canServeReads(nowMs) ? [this.localRecipient] : []
+    const isHot = (findShard(this.routes.topology(), shard)?.readReplicas ?? 0) > 0
+    return this.links
+      .servingReplicasOf(shard, nowMs)
+      .slice(0, isHot ? undefined : 1)
+      .map(({ link, linkNumber, clockOffsetMs }) => ({
+        linkNumber,
+        clockOffsetMs,
+        send: (words, count) => link!.sendWords(REQUESTS, words, count),
+      }))
   }
 
   private readonly localRecipient: Recipient = {
@@ -172,7 +181,9 @@ export class ShardNetwork {
     const { links, routes } = this
     const isLowest =
       nowMs - this.startedMs > STARTUP_GRACE_MS &&
-      links.otherShards.every((id) => id > routes.localShard || links.servingReplicaOf(id, nowMs) === null)
+      links.otherShards.every(
+        (id) => id > routes.localShard || links.servingReplicasOf(id, nowMs).length === 0,
+      )
     Atomics.store(this.commonWords, IS_LOWEST_LIVE_SHARD_WORD, isLowest ? 1 : 0)
   }
 

@@ -2,20 +2,33 @@
 // shard serves a torrent. If not, it writes the request to a free entry, and later reads exactly one response
 // for that entry. Entries are freed in any order, so a shard that does not respond delays no other. Nothing
 // here allocates per request.
+//
+// Each shard has an equal share of the entries, so that one without a quorum cannot take them all. Within
+// that share, a client may hold three times as many entries as are still free (dynamic thresholds: Choudhury
+// and Hahne, 1998). One client therefore gets at most three quarters, and a new client nearly always finds
+// room.
 
-import { CHANGE_INFO_HASH_OFFSET } from '../../swarm/table/change.ts'
-import type { Store } from '../../swarm/table/store.ts'
+import * as change from '../../swarm/table/change.ts'
+import { mixWordIntoHash } from '../../swarm/table/hashing.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { allocateWordRingBuffer, WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
-import { ShardRoutes } from '../ring/routes.ts'
+import { MAX_SHARDS } from '../ring/ring.ts'
+import type { ShardRoutes } from '../ring/routes.ts'
 import * as records from './records.ts'
 
+const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, IPV6_FLAG } = change
 const { MAX_RESPONSE_WORDS, REQUEST_DEADLINE, REQUEST_OPTIONS, RESPONSE_ID, SCRAPE_FLAG } = records
 
 /** Maximum number of requests that one front end has in the forwarder. */
 export const QUEUE_ENTRIES = 1 << 15
-/** An entry is a request (records.ts) followed by the forwarder's state for it. */
+/** An entry is a request (records.ts) followed by the two words below and the forwarder's state for it. */
 export const ENTRY_WORDS = 36
+/** The shard that owned the torrent when the request was queued. The request uses that shard's share. */
+export const ENTRY_SHARD = 28
+/** A 16-bit hash of the client's IPv4 address or IPv6 /64. */
+export const ENTRY_CLIENT_HASH = 29
+const CLIENT_HASH_MASK = 0xffff
+const MAX_CLIENT_ENTRIES_PER_FREE_ENTRY = 3
 const RESPONSE_RING_WORDS = 1 << 20
 
 /** Index of the common word that is 1 while the forwarder sleeps. */
@@ -59,6 +72,14 @@ export function allocateForwardQueues(workers: readonly FrontEndRingBuffers[]): 
   })
 }
 
+/** The sender of a scrape. */
+export type ScrapeClient = {
+  /** The address in network byte order. IPv4 uses only the first word. Null if the address is unknown. */
+  readonly address: { readonly v6: boolean; readonly words: ArrayLike<number> } | null
+  /** The number of the passkey or client key that the front end has accepted, or 0. */
+  readonly credentialNumber: number
+}
+
 export class ForwardQueue {
   readonly routes: ShardRoutes
   readonly responseRing: WordRing
@@ -73,11 +94,19 @@ export class ForwardQueue {
   /** A stack of the entries that were used and are free again. */
   private readonly freedEntries = new Int32Array(QUEUE_ENTRIES)
   private freedCount = 0
+  private readonly pendingCountsByShard = new Int32Array(MAX_SHARDS)
+  /** Pending requests by the hash of client and shard. Clients with the same hash have one share. */
+  private readonly pendingCountsByClient = new Uint16Array(CLIENT_HASH_MASK + 1)
+  private readonly clientHashSeed: number
+  private readonly scrapeRecord = new Int32Array(WORDS_PER_CHANGE_RECORD)
+  private entriesPerShard = 0
+  private entriesPerShardVersion = -1
   private admittedSlot = 0
   private hasUnpublishedRequests = false
 
-  constructor(buffers: ForwardQueueBuffers, store: Store, requestTimeoutMs: number) {
-    this.routes = new ShardRoutes(store)
+  constructor(buffers: ForwardQueueBuffers, routes: ShardRoutes, requestTimeoutMs: number, seed: number) {
+    this.routes = routes
+    this.clientHashSeed = seed
     this.commonWords = new Int32Array(buffers.common)
     this.entries = new Int32Array(buffers.entries)
     this.requestRing = new WordRing(buffers.requestRing)
@@ -113,38 +142,59 @@ export class ForwardQueue {
     return this.routes.localShard === 0 || this.commonWords[IS_LOWEST_LIVE_SHARD_WORD] === 1
   }
 
-  get freeEntryCount(): number {
-    return QUEUE_ENTRIES - this.pendingCount
-  }
-
   /**
-   * Queues the announce whose change record is at words[at], and returns its entry. `options` is word 24 of
-   * the request. Check `freeEntryCount` first.
+   * Queues the announce whose change record is at words[at]. `options` is word 24 of the request. Returns its
+   * entry, or -1 if the shard or the client has used up its share.
    */
-  queueAnnounce(words: Int32Array, at: number, options: number, arrivedMs: number): number {
-    const entry = this.takeEntry(options, arrivedMs)
-    const { entries } = this
-    for (let i = 0, to = entry * ENTRY_WORDS; i < WORDS_PER_CHANGE_RECORD; i++)
-      entries[to + i] = words[at + i]!
-    return entry
-  }
-
-  /** Queues a scrape of the info_hash at words[at], and returns its entry. Check `freeEntryCount` first. */
-  queueScrape(words: Int32Array, at: number, arrivedMs: number): number {
-    const entry = this.takeEntry(SCRAPE_FLAG, arrivedMs)
-    for (let i = 0; i < 5; i++)
-      this.entries[entry * ENTRY_WORDS + CHANGE_INFO_HASH_OFFSET + i] = words[at + i]!
-    return entry
-  }
-
-  private takeEntry(options: number, arrivedMs: number): number {
+  tryQueueAnnounce(words: Int32Array, at: number, options: number, arrivedMs: number): number {
+    const { routes, entries } = this
+    const shard = routes.ownerOf(routes.slotOf(words, at + CHANGE_INFO_HASH_OFFSET))
+    const clientHash = this.clientHashOf(words, at)
+    if (!this.tryUseShare(shard, clientHash, (options & SCRAPE_FLAG) !== 0)) return -1
     const entry = this.freedCount > 0 ? this.freedEntries[--this.freedCount]! : this.pendingCount
+    const to = entry * ENTRY_WORDS
     this.pendingCount++
-    this.entries[entry * ENTRY_WORDS + REQUEST_OPTIONS] = options
-    this.entries[entry * ENTRY_WORDS + REQUEST_DEADLINE] = arrivedMs + this.requestTimeoutMs
+    for (let i = 0; i < WORDS_PER_CHANGE_RECORD; i++) entries[to + i] = words[at + i]!
+    entries[to + REQUEST_OPTIONS] = options
+    entries[to + REQUEST_DEADLINE] = arrivedMs + this.requestTimeoutMs
+    entries[to + ENTRY_SHARD] = shard
+    entries[to + ENTRY_CLIENT_HASH] = clientHash
     this.requestRing.push(entry)
     this.hasUnpublishedRequests = true
     return entry
+  }
+
+  /** Queues a scrape of the info_hash at words[at]. Returns like `tryQueueAnnounce`. */
+  tryQueueScrape(words: Int32Array, at: number, client: ScrapeClient, arrivedMs: number): number {
+    const { scrapeRecord: record } = this
+    const { address, credentialNumber } = client
+    record[0] = (address?.v6 ? IPV6_FLAG : 0) | (credentialNumber === 0 ? 0 : change.HAS_PASSKEY_FLAG)
+    for (let i = 0; i < 2; i++) record[CHANGE_ADDRESS_OFFSET + i] = address?.words[i] ?? 0
+    for (let i = 0; i < 5; i++) record[CHANGE_INFO_HASH_OFFSET + i] = words[at + i]!
+    record[change.CHANGE_PASSKEY_OFFSET] = credentialNumber
+    return this.tryQueueAnnounce(record, 0, SCRAPE_FLAG, arrivedMs)
+  }
+
+  private clientHashOf(words: Int32Array, at: number): number {
+    const hash = mixWordIntoHash(this.clientHashSeed, words[at + CHANGE_ADDRESS_OFFSET]!)
+    const secondWord = (words[at]! & IPV6_FLAG) === 0 ? 0 : words[at + CHANGE_ADDRESS_OFFSET + 1]!
+    return mixWordIntoHash(hash, secondWord) & CLIENT_HASH_MASK
+  }
+
+  private tryUseShare(shard: number, clientHash: number, isScrape: boolean): boolean {
+    const { routes, pendingCountsByShard, pendingCountsByClient } = this
+    const { version } = routes
+    if (version !== this.entriesPerShardVersion) {
+      this.entriesPerShardVersion = version
+      this.entriesPerShard = Math.floor(QUEUE_ENTRIES / Math.max(2, routes.shards().length))
+    }
+    // A scrape takes one entry per torrent, so scrapes may use only half of the share.
+    const free = (isScrape ? this.entriesPerShard >> 1 : this.entriesPerShard) - pendingCountsByShard[shard]!
+    const isOverShare = pendingCountsByClient[clientHash ^ shard]! >= free * MAX_CLIENT_ENTRIES_PER_FREE_ENTRY
+    if (isOverShare || this.pendingCount === QUEUE_ENTRIES) return false
+    pendingCountsByShard[shard]!++
+    pendingCountsByClient[clientHash ^ shard]!++
+    return true
   }
 
   /** Makes the queued requests visible to the forwarder, and wakes it if it sleeps. */
@@ -169,6 +219,9 @@ export class ForwardQueue {
     for (let i = 0; i < length; i++) response[i] = words[(head + i) & indexMask]!
     responseRing.markWordsRead(length)
     const entry = response[RESPONSE_ID]! & (QUEUE_ENTRIES - 1)
+    const shard = this.entries[entry * ENTRY_WORDS + ENTRY_SHARD]!
+    this.pendingCountsByShard[shard]!--
+    this.pendingCountsByClient[this.entries[entry * ENTRY_WORDS + ENTRY_CLIENT_HASH]! ^ shard]!--
     this.freedEntries[this.freedCount++] = entry
     this.pendingCount--
     return entry

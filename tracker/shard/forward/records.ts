@@ -2,7 +2,8 @@
 // same layouts. A request is one announce, or the scrape of one torrent.
 //
 // Request:
-//   0-23  change record (swarm/table/change.ts); a scrape uses only the info_hash
+//   0-23  change record (swarm/table/change.ts); a scrape has kind 0 and uses the info_hash, the first two
+//         words of the address and the passkey number
 //   24    address families of the wanted peers (bits 0-1), flags (bits 2-4), numwant (bits 16-31)
 //   25    deadline on the recipient's monotonic clock, in milliseconds modulo 2^32
 //   26    request ID, which the response repeats

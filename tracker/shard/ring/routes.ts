@@ -48,6 +48,7 @@ type DecodedState = {
 const decodedStates = new WeakMap<Store, DecodedState>()
 
 export class ShardRoutes {
+  private readonly store: Store
   private readonly controlWords: Int32Array
   private readonly hybridPairs: HybridPairs
   private readonly slotRequests: Int32Array
@@ -56,6 +57,7 @@ export class ShardRoutes {
   private readonly cache: DecodedState
 
   constructor(store: Store) {
+    this.store = store
     this.controlWords = store.controlWords
     this.cache = decodedStates.getOrInsertComputed(store, () => ({
       version: 0,
@@ -172,8 +174,12 @@ export class ShardRoutes {
     return this.topology()?.shards.filter(({ phase }) => phase !== 'removed') ?? []
   }
 
+  /**
+   * The cluster ID of shard 0, which an unsharded cluster would become. A new shard has '' until it
+   * registers.
+   */
   get deploymentId(): string {
-    return this.topology()?.deploymentId ?? ''
+    return this.topology()?.deploymentId ?? (this.isSharded ? '' : this.store.clusterId)
   }
 
   /**

@@ -14,7 +14,10 @@ import {
   OPEN_CHANNEL,
 } from './channels.ts'
 
-/** The frame kinds that follow those of a multiplexer (channels.ts). A ping has no body. */
+/**
+ * The frame kinds that follow those of a multiplexer (channels.ts). A ping's body is the deployment ID as 32
+ * hex digits, or empty while the sender does not know it.
+ */
 export const PING = 4
 /** The body is the replica's shard (word 0), 1 if it serves requests (word 1), and its clock (word 2). */
 export const PONG = 5

@@ -6,11 +6,16 @@ import { type TestContext, test } from 'node:test'
 import { derivePsk } from '../../replica/transport/auth/psk.ts'
 import type { TransportCallbacks } from '../../replica/transport/frames/types.ts'
 import { TcpTransport } from '../../replica/transport/tcp.ts'
+import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
+import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import { ShardRoutes } from '../ring/routes.ts'
 import { MAX_MESSAGE_BYTES, ShardChannels } from './channels.ts'
 import { ShardLinks } from './links.ts'
 
 const CALL_TIMEOUT_MS = 60_000
+const DEPLOYMENT_ID = 'd'.repeat(32)
+const OTHER_DEPLOYMENT_ID = 'e'.repeat(32)
 
 type Shards = { id: number; addresses: string[] }[]
 
@@ -18,7 +23,7 @@ async function startReplica(
   t: TestContext,
   shards: Shards,
   localShard: number,
-  deploymentId = 'd',
+  deploymentId = DEPLOYMENT_ID,
   key = 'key',
 ) {
   const keys = [derivePsk(key)]
@@ -35,9 +40,10 @@ async function startReplica(
     maxMissedKeepalives: 2,
   })
   const state = { isServing: true }
+  const routes = { isSharded: true, localShard, deploymentId, version: 1, shards: () => shards }
   const links = new ShardLinks({
     security,
-    routes: { isSharded: true, localShard, deploymentId, version: 1, shards: () => shards },
+    routes,
     isServing: () => state.isServing,
     onChannel: (address, channel) => channels.accept(address, channel),
     ...{ onRequests: () => {}, onResponses: () => {}, onLinkLost: () => {}, onLinksChecked: () => {} },
@@ -52,7 +58,7 @@ async function startReplica(
   t.after(stop)
   channels.handleCalls('echo', (request) => request)
   channels.handleJsonCalls('address', () => address)
-  return { channels, address, state, stop }
+  return { channels, links, routes, address, state, stop }
 }
 
 test('a call carries messages of any size up to the limit, and reports failures', async (t) => {
@@ -90,6 +96,29 @@ test('a replica with another network key or of another deployment gets no link',
       new Uint8Array(0),
       CALL_TIMEOUT_MS,
     )
-  await assert.rejects(callFrom('d', 'another key'), /wrong network key/)
-  await assert.rejects(callFrom('another deployment', 'key'), /does not accept connections from this shard/)
+  await assert.rejects(callFrom(DEPLOYMENT_ID, 'another key'), /wrong network key/)
+  await assert.rejects(callFrom(OTHER_DEPLOYMENT_ID, 'key'), /belongs to another deployment/)
+})
+
+test('a new shard can only register until it has learned the deployment ID', async (t) => {
+  const { address } = await startReplica(t, [], 0)
+  const register = async () => {
+    const caller = await startReplica(t, [{ id: 0, addresses: [address] }], 1, '')
+    await caller.channels.call(address, 'echo', new Uint8Array(0), CALL_TIMEOUT_MS)
+    assert.deepEqual(caller.links.servingReplicasOf(0, monotonicMs()), [])
+    return caller
+  }
+  const [member, stranger] = [await register(), await register()]
+  member.routes.deploymentId = DEPLOYMENT_ID
+  stranger.routes.deploymentId = OTHER_DEPLOYMENT_ID
+  assert.equal(await member.channels.callJson(0, 'address', null), address)
+  await new Promise((onClose) =>
+    stranger.channels.open(address, 'echo').receive({ onMessage: () => {}, onClose }),
+  )
+})
+
+test('an unsharded cluster is the deployment with its own cluster ID', () => {
+  const { store } = bootstrappedTable(tableLimitsForMemory(1 << 20, false))
+  assert.match(store.clusterId, /^\w{32}$/)
+  assert.equal(new ShardRoutes(store).deploymentId, store.clusterId)
 })

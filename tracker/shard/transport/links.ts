@@ -98,16 +98,18 @@ export class ShardLinks {
     return [...this.replicasByShard.keys()]
   }
 
-  /** Returns a replica of another shard that serves requests, or null. */
-  servingReplicaOf(shard: number, nowMs: number): RemoteReplica | null {
+  /**
+   * Returns the replicas of another shard that serve requests, starting with this process's preferred one.
+   */
+  servingReplicasOf(shard: number, nowMs: number): RemoteReplica[] {
     this.followRoutingTable()
     const replicas = this.replicasByShard.get(shard) ?? []
-    for (let i = 0; i < replicas.length; i++) {
-      const replica = replicas[(this.replicaChoice + i) % replicas.length]!
-      const isAlive = replica.link !== null && nowMs - replica.lastHeardMs < SUSPECT_AFTER_MS
-      if (isAlive && replica.isServing && replica.shard === shard) return replica
-    }
-    return null
+    return replicas
+      .map((_, i) => replicas[(this.replicaChoice + i) % replicas.length]!)
+      .filter((replica) => {
+        const isAlive = replica.link !== null && nowMs - replica.lastHeardMs < SUSPECT_AFTER_MS
+        return isAlive && replica.isServing && replica.shard === shard
+      })
   }
 
   readonly route: ChannelRouter = (address, channel) => {
@@ -127,8 +129,9 @@ export class ShardLinks {
       onChannel(address, channel)
       return true
     }
-    const replica = typeof target === 'number' ? this.servingReplicaOf(target, nowMs) : this.replicaAt(target)
-    if (replica !== null) replica.lastUsedMs = nowMs
+    const replica =
+      typeof target === 'number' ? this.servingReplicasOf(target, nowMs)[0] : this.replicaAt(target)
+    if (replica !== undefined) replica.lastUsedMs = nowMs
     replica?.link?.multiplexer.route(address, channel)
     return replica?.link != null
   }
@@ -151,25 +154,31 @@ export class ShardLinks {
     const text = new TextDecoder().decode(query)
     if (!text.startsWith(LINK_QUERY_PREFIX)) return false
     const { routes, isServing, onRequests } = this.options
-    // A replica of a new shard learns the deployment ID only from its first call.
-    const ids = [text.slice(LINK_QUERY_PREFIX.length), routes.deploymentId]
-    if (ids[0] !== ids[1] && !ids.includes('')) return false
+    // A replica of a new shard learns the deployment ID only after it has registered. Until both sides know
+    // the ID, the link carries only the calls that name this replica by its address.
+    let callersId = text.slice(LINK_QUERY_PREFIX.length)
+    const isForeign = (): boolean => ![callersId, ''].includes(routes.deploymentId) && callersId !== ''
+    const isSameDeployment = (): boolean => callersId !== '' && callersId === routes.deploymentId
+    if (isForeign()) return false
+    const sendPong = (link: Link): void =>
+      link.sendWords(
+        PONG,
+        Int32Array.of(routes.localShard, isSameDeployment() && isServing() ? 1 : 0, monotonicMs()),
+      )
     const onFrame: LinkHandlers['onFrame'] = (link, kind, words, at, end) => {
-      if (kind === PING) this.sendPong(link)
-      else if (kind === REQUESTS) onRequests(link, words, at, end)
+      if (kind === PING) callersId ||= new TextDecoder().decode(words.subarray(at, end))
+      if (isForeign()) link.close('the other replica belongs to another deployment')
+      else if (kind === PING) sendPong(link)
+      else if (kind === REQUESTS && isSameDeployment()) onRequests(link, words, at, end)
     }
     // The caller chose this replica by its last PONG, and the lease may have ended since.
     const onChannel: ChannelRouter = (address, channel) => {
-      if (typeof address.target === 'number' && !isServing()) channel.close('its replica has no leader')
+      if (typeof address.target === 'number' && !(isSameDeployment() && isServing()))
+        channel.close('its replica has no leader')
       else this.options.onChannel(address, channel)
     }
-    this.sendPong(new Link(connection, { onFrame, onChannel }))
+    sendPong(new Link(connection, { onFrame, onChannel }))
     return true
-  }
-
-  private sendPong(link: Link): void {
-    const { routes, isServing } = this.options
-    link.sendWords(PONG, Int32Array.of(routes.localShard, isServing() ? 1 : 0, monotonicMs()))
   }
 
   private followRoutingTable(): void {
@@ -207,7 +216,7 @@ export class ShardLinks {
         this.replicasByAddress.delete(address)
       } else if (replica.socket === null) this.connect(address, replica)
       else if (!wasPaused && nowMs - replica.lastHeardMs > DEAD_AFTER_MS) replica.socket.destroy()
-      else replica.link?.send(PING, new Uint8Array(0))
+      else replica.link?.send(PING, Buffer.from(this.options.routes.deploymentId))
     }
     this.routeWaitingChannels(nowMs)
     this.options.onLinksChecked(nowMs)
@@ -222,7 +231,7 @@ export class ShardLinks {
     const linkNumber = ++this.lastLinkNumber
     replica.linkNumber = linkNumber
     replica.lastHeardMs = replica.lastUsedMs = monotonicMs()
-    replica.lastError = 'it does not accept connections from this shard'
+    replica.lastError = 'it belongs to another deployment, or runs a version without sharding'
     replica.socket = dial(
       { route, security },
       (socket) => this.openLink(replica, socket),

@@ -59,6 +59,31 @@ async function peersByShard(ctl: Ctl): Promise<number[]> {
   return shards.map(({ peers }) => Number(peers))
 }
 
+/** Checks that the web UI's calls work through the HTTP port of either of two shards. */
+async function checkWebUiCalls(cluster: ShardedCluster): Promise<void> {
+  const token = { name: 'web', role: 'TOKEN_ROLE_OPERATOR' }
+  const { text } = await cluster.control<{ text: string }>('AddToken', token)
+  const callShard1 = async ({ httpPort }: LocalReplica, method: string, request = {}): Promise<string> => {
+    const response = await fetch(`http://127.0.0.1:${httpPort}/skep.cluster.v1.Cluster/${method}`, {
+      method: 'POST',
+      headers: {
+        authorization: `Bearer ${text}`,
+        'content-type': 'application/json',
+        [MEMBER_HEADER]: 's1-r0',
+      },
+      body: JSON.stringify(request),
+    })
+    return `${response.status} ${await response.text()}`
+  }
+  for (const replica of cluster.replicas) {
+    const hasReached = async () => (await callShard1(replica, 'Status')).includes('"name":"s1-r0"')
+    await until('the web UI reaches a replica of shard 1 by name', 60_000, hasReached, 1000)
+    assert.match(await callShard1(replica, 'AddPasskey', { name: 'bob' }), /^200 /)
+    assert.match(await callShard1(replica, 'ListPasskeys'), /"bob"/)
+    assert.match(await callShard1(replica, 'RevokePasskey', { name: 'bob' }), /^200 /)
+  }
+}
+
 test('shards are added, backed up, restored into another number of shards and removed', {
   timeout: 900_000,
 }, async (t) => {
@@ -90,26 +115,7 @@ test('shards are added, backed up, restored into another number of shards and re
   assert.equal(await succeeds(ctl, 'shards rebalance --dry-run'), 'no slots have to move\n')
   assert.match((await ctl('shards remove 0')).err, /shard 0 cannot be removed/)
 
-  const { text } = await cluster.control<{ text: string }>('AddToken', {
-    name: 'web',
-    role: 'TOKEN_ROLE_READER',
-  })
-  const relayedStatus = () =>
-    fetch(`http://127.0.0.1:${cluster.replicas[0]!.httpPort}/skep.cluster.v1.Cluster/Status`, {
-      method: 'POST',
-      headers: {
-        authorization: `Bearer ${text}`,
-        'content-type': 'application/json',
-        [MEMBER_HEADER]: 's1-r0',
-      },
-      body: '{}',
-    })
-  await until(
-    'the web UI reaches a replica of another shard by name',
-    60_000,
-    async () => (await (await relayedStatus()).text()).includes('"name":"s1-r0"'),
-    1000,
-  )
+  await checkWebUiCalls(cluster)
 
   // Shard 1 rejects a change of the configuration, so this call must follow to shard 0.
   const { passkey } = JSON.parse(await succeeds(ctl, 'passkeys add ada --json'))
@@ -141,6 +147,9 @@ test('shards are added, backed up, restored into another number of shards and re
     await succeeds(first, 'shards remove 1 --wait'),
     /\n0 +active +1024 +40 +40 .*\n1 +removed +0 /,
   )
+  await cluster.startShard(2, 1)
+  await succeeds(first, 'shards cancel')
+  assert.match(await succeeds(first, 'shards remove 2 --wait'), /\n2 +removed /)
   await cluster.stop()
 
   restored = await LocalCluster.start(join(folder, 'new'), 1, {

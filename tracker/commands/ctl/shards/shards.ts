@@ -111,6 +111,7 @@ async function changeShards(
   const verb = action === 'cancel' ? 'canceled the move of' : dryRun ? 'would move' : 'moving'
   if (wantsJson) print(JSON.stringify({ moves: moves.map(({ from, to, slots }) => ({ from, to, slots })) }))
   else print(moves.length === 0 ? 'no slots have to move' : formatMoves(verb, moves).join('\n'))
+  if (action === 'cancel' && !wantsJson) print('no slots move until the next rebalance, add or remove')
   return options.wait === true && !dryRun
     ? await waitForMoves(context, action === 'remove' ? shards : [])
     : undefined
@@ -124,8 +125,14 @@ async function waitForMoves(context: CtlContext, removed: readonly number[]): Pr
     const remaining = list.shards.filter(
       ({ id, phase }) => removed.includes(id) && phase !== ShardPhase.REMOVED,
     )
-    if (list.pauseReason !== '' && !remaining.some(({ phase }) => phase >= ShardPhase.DRAINING)) {
-      printToStderr(`slots stopped moving: ${list.pauseReason}`)
+    // Rebalancing may have been paused before the removal of a shard without slots, which then still
+    // succeeds.
+    const isCanceled =
+      removed.length === 0
+        ? list.pauseReason !== ''
+        : remaining.some(({ phase }) => phase < ShardPhase.DRAINING)
+    if (isCanceled) {
+      printToStderr(`slots stopped moving: ${list.pauseReason || 'the removal was canceled'}`)
       return FAILURE
     }
     if (list.pendingSlots === 0 && list.migrations.length === 0 && remaining.length === 0) {

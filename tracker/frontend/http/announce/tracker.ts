@@ -230,7 +230,7 @@ export class HttpTracker {
     if (this.hasLease || this.isSharded)
       return announceOrScrape === ANNOUNCE_REQUEST
         ? this.tryRespondToAnnounce(text, from, end, client, responder, nowMs)
-        : this.tryRespondToScrape(text, from, end, responder)
+        : this.tryRespondToScrape(text, from, end, client, responder)
     if (this.requestsAwaitingLeader.length >= this.options.maxAwaitingLeader) {
       httpCounters.waitingFull++
       return this.respondUnavailable('tracker has no leader now')
@@ -297,8 +297,7 @@ export class HttpTracker {
       options.httpCounters.refusedAddress++
       return this.respondWithFailure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
     }
-    const passkeyNumber =
-      this.authenticator.passkeyMode === PASSKEYS_OFF ? 0 : this.authenticator.lastAdmittedCredentialId
+    const passkeyNumber = this.authenticator.admittedCredentialNumber
     writeAnnounceChangeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
     const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
     const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS_PER_RESPONSE)
@@ -581,7 +580,13 @@ export class HttpTracker {
     return ids
   }
 
-  private tryRespondToScrape(text: string, from: number, end: number, responder: ResponseRecipient): boolean {
+  private tryRespondToScrape(
+    text: string,
+    from: number,
+    end: number,
+    client: ClientAddress | null,
+    responder: ResponseRecipient,
+  ): boolean {
     const { scrapeQuery, options } = this
     const queryError =
       this.currentRequestCodec === null
@@ -598,7 +603,7 @@ export class HttpTracker {
       )
     )
       return true
-    if (this.isSharded) return this.forwardScrape(responder, all)
+    if (this.isSharded) return this.forwardScrape(client, responder, all)
     if (!all)
       return this.respondWithScrapeCounts(
         scrapeQuery.infoHashBytes,
@@ -608,8 +613,18 @@ export class HttpTracker {
     return this.respondWithScrapeBody(files && scrapeResponse(files, options.minIntervalSeconds))
   }
 
-  /** Forwards the current scrape to the shards that own its torrents. Returns false. */
-  private forwardScrape(responder: ResponseRecipient, isFullScrape: boolean): boolean {
+  /**
+   * Forwards the current scrape to the shards that own its torrents. Returns true if it has failed already.
+   */
+  private forwardScrape(
+    address: ClientAddress | null,
+    responder: ResponseRecipient,
+    isFullScrape: boolean,
+  ): boolean {
+    // The other shards do not check the credential of a full scrape, so this replica's passkeys must be
+    // current.
+    if (isFullScrape && !this.hasLease) return this.respondUnavailable('tracker has no leader now')
+    const client = { address, credentialNumber: this.authenticator.admittedCredentialNumber }
     const { infoHashWords, infoHashBytes, infoHashCount } = this.scrapeQuery
     const hashes = infoHashBytes.slice(0, infoHashCount * 20)
     this.options.httpCounters.forwarded++
@@ -620,7 +635,7 @@ export class HttpTracker {
       )
     else
       void this.options
-        .shards!.scrape(infoHashWords, infoHashCount, this.currentArrivedAtMs)
+        .shards!.scrape(infoHashWords, infoHashCount, client, this.currentArrivedAtMs)
         .then((counts) => this.respondLater(responder, () => this.respondWithScrapeCounts(hashes, counts)))
     return false
   }

@@ -1,7 +1,7 @@
 // UDP requests that wait for another shard. It remembers where their responses go, and joins the parts of a
 // scrape. The response leaves through the socket that received the request. Announces allocate nothing.
 
-import { type ForwardQueue, QUEUE_ENTRIES } from '../../../shard/forward/queue.ts'
+import { type ForwardQueue, QUEUE_ENTRIES, type ScrapeClient } from '../../../shard/forward/queue.ts'
 import * as records from '../../../shard/forward/records.ts'
 import { type Inbox, type Outbox, saveReplyAddress } from '../socket/slots.ts'
 import { ACTION_SCRAPE, swapBytes32 } from './constants.ts'
@@ -55,8 +55,18 @@ export class ForwardedRequests {
         replyAddresses[slot * wordsPerReplyAddress + j]!
   }
 
-  /** Forwards the first `count` info_hashes of the scrape in datagram `i`. The queue must have room. */
-  forwardScrape(inbox: Inbox, i: number, count: number, socket: number, nowMs: number): void {
+  /**
+   * Forwards the first `count` info_hashes of the scrape in datagram `i`. Returns false if the queue has no
+   * room for the first one. If it has no room for a later one, the scrape fails when the others are done.
+   */
+  tryForwardScrape(
+    inbox: Inbox,
+    i: number,
+    count: number,
+    socket: number,
+    client: ScrapeClient,
+    nowMs: number,
+  ): boolean {
     const recipient = new Int32Array(this.recipientWords)
     const w = i * inbox.strideWords
     recipient[0] = socket
@@ -65,14 +75,15 @@ export class ForwardedRequests {
     const scrape = {
       recipient,
       counts: new Int32Array(count * 3),
-      missingParts: count,
+      missingParts: 0,
       hasFailedPart: false,
     }
-    for (let index = 0; index < count; index++)
-      this.scrapePartsByEntry.set(this.queue.queueScrape(inbox.words, w + 4 + 5 * index, nowMs), {
-        scrape,
-        index,
-      })
+    for (let index = 0; index < count && !scrape.hasFailedPart; index++) {
+      const entry = this.queue.tryQueueScrape(inbox.words, w + 4 + 5 * index, client, nowMs)
+      if (entry < 0) scrape.hasFailedPart = true
+      else this.scrapePartsByEntry.set(entry, { scrape, index: scrape.missingParts++ })
+    }
+    return scrape.missingParts > 0
   }
 
   /** Reads up to the next complete response. Returns the index of its socket, or -1 if there is none. */

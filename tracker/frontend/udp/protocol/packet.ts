@@ -312,7 +312,7 @@ export class PacketHandler {
       }
       return this.handleAnnounce(inbox, i, outbox, socket, a0, a1, a2, a3, v6)
     }
-    if (action === ACTION_SCRAPE) return this.handleScrape(inbox, i, length, outbox, socket)
+    if (action === ACTION_SCRAPE) return this.handleScrape(inbox, i, outbox, socket, a0, a1, v6)
     return this.writeError(outbox, words[w + 3]!, UNKNOWN_ACTION_MESSAGE, BAD_ACTION)
   }
 
@@ -423,35 +423,30 @@ export class PacketHandler {
   /** Forwards the announce in the next slot of the change ring. Returns 0, as there is no response yet. */
   private forwardAnnounce(inbox: Inbox, i: number, socket: number, want: number, families: number): number {
     const { changeRing, forwarded } = this
-    if (!this.tryReserveForwarding(1)) return 0
     const options = (want << records.NUMWANT_SHIFT) | this.forwardingFlags | families
-    const entry = forwarded!.queue.queueAnnounce(
-      changeRing.words,
-      changeRing.at(changeRing.tail),
-      options,
-      this.nowMs,
-    )
-    forwarded!.setRecipient(entry, inbox, i, socket)
+    const entry = this.tryQueueForOtherShard(changeRing.at(changeRing.tail), options, this.nowMs)
+    if (entry >= 0) forwarded!.setRecipient(entry, inbox, i, socket)
     return 0
   }
 
   /** Forwards a pending announce whose torrent has moved to another shard since it arrived. */
   private forwardPendingAnnounce(slot: number): void {
     const { changeRing, forwarded, pendingCommits } = this
-    if (!this.tryReserveForwarding(1)) return
     const options =
       (pendingCommits.numwants[slot]! << records.NUMWANT_SHIFT) | pendingCommits.peerFamilyMasks[slot]!
-    const arrivedMs = pendingCommits.arrivedMs[slot]!
-    const entry = forwarded!.queue.queueAnnounce(changeRing.words, changeRing.at(slot), options, arrivedMs)
-    forwarded!.setRecipientOfCommit(entry, pendingCommits, slot)
+    const entry = this.tryQueueForOtherShard(changeRing.at(slot), options, pendingCommits.arrivedMs[slot]!)
+    if (entry >= 0) forwarded!.setRecipientOfCommit(entry, pendingCommits, slot)
   }
 
-  /** Counts a request to forward. Returns false if the queue has fewer than `entries` free entries. */
-  private tryReserveForwarding(entries: number): boolean {
+  /**
+   * Queues and counts the announce at word `at` of the change ring. Returns its entry, or -1 if it is
+   * dropped.
+   */
+  private tryQueueForOtherShard(at: number, options: number, arrivedMs: number): number {
+    const entry = this.forwarded?.queue.tryQueueAnnounce(this.changeRing.words, at, options, arrivedMs) ?? -1
     this.counts[FORWARDED]!++
-    if (this.forwarded !== null && this.forwarded.queue.freeEntryCount >= entries) return true
-    this.counts[FORWARD_FAILURES]!++
-    return false
+    if (entry < 0) this.counts[FORWARD_FAILURES]!++
+    return entry
   }
 
   /** Queues the response that `forwarded.readNextResponse` has read, unless the client gets none. */
@@ -578,17 +573,28 @@ export class PacketHandler {
     return 20 + announcer.ipv4PeersWritten * 6 + announcer.ipv6PeersWritten * 18
   }
 
-  private handleScrape(inbox: Inbox, i: number, length: number, outbox: Outbox, socket: number): number {
+  private handleScrape(
+    inbox: Inbox,
+    i: number,
+    outbox: Outbox,
+    socket: number,
+    a0: number,
+    a1: number,
+    v6: boolean,
+  ): number {
     const { words } = inbox
     const w = i * inbox.strideWords
-    let n = ((length - 16) / 20) | 0
+    let n = ((inbox.lengths[i * 16 + 14]! - 16) / 20) | 0
     if (n === 0) return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, TRUNCATED_REQUESTS)
     if (n > this.maxScrapeHashes) n = this.maxScrapeHashes
     this.counts[SCRAPES]!++
     if (this.currentPasskeyMode === PASSKEYS_REQUIRED)
       return this.writeAuthError(outbox, words[w + 3]!, PASSKEY_NOT_SENT_OVER_UDP)
     if (this.isSharded) {
-      if (this.tryReserveForwarding(n)) this.forwarded!.forwardScrape(inbox, i, n, socket, this.nowMs)
+      const client = { address: { v6, words: [a0, a1] }, credentialNumber: 0 }
+      this.counts[FORWARDED]!++
+      if (!this.forwarded!.tryForwardScrape(inbox, i, n, socket, client, this.nowMs))
+        this.counts[FORWARD_FAILURES]!++
       return 0
     }
     const { announcer } = this
