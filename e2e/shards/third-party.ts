@@ -33,13 +33,11 @@ export async function downloadDuringMigration(
 ): Promise<string> {
   await cluster.startShard(shard, 1)
   const slowDownTarget = (durationMs: number) =>
-    cluster.shards
-      .get(shard)!
-      .replicas[0]!.control('InjectFault', {
-        own: 'OWN_FAULT_SLOW_DISK',
-        delayMs: TARGET_DISK_DELAY_MS,
-        durationMs,
-      })
+    cluster.shards.get(shard)!.replicas[0]!.control('InjectFault', {
+      own: 'OWN_FAULT_SLOW_DISK',
+      delayMs: TARGET_DISK_DELAY_MS,
+      durationMs,
+    })
   await slowDownTarget(600_000)
   const programs: Program[] = []
   const start = async (client: Client, name: string, seeding: boolean): Promise<void> => {

@@ -171,7 +171,7 @@ export function clusterBanner(
     `    ${row.map((cell, i) => cell.padEnd(widths[i]!)).join('')}`.trimEnd()
   const names = rows[0]!.hosts.flatMap(addressesForHost)
   const tlsSuffix = config.tls === 'required' ? 's' : ''
-  const shardCount = (rows.at(-1)!.shard ?? 0) + 1
+  const shardCount = new Set(rows.map(({ shard }) => shard)).size
   // Every replica serves every torrent, so the URLs of a sharded cluster are limited to those of shard 0.
   const listedRows = rows.slice(0, rows.length / shardCount)
   const urls = (['udp', 'http'] as const).flatMap((kind) =>

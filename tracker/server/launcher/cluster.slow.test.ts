@@ -295,3 +295,29 @@ test('commands use --public-url, and try the other replicas when the selected on
   assert.match((await ctl(first, 'stop')).err, /cannot connect/)
   assert.match((await ctl({ ...first, controlPort: 1 }, 'status')).err, /cannot connect/)
 })
+
+test('skep start --shards starts again after a shard was removed', { timeout: 180_000 }, async (t) => {
+  const dataDir = createTempDir(t)
+  const flags = [...LOCAL_FLAGS, `--data-dir=${dataDir}`, `--replica-port=${await freePortSeries()}`]
+  const start = async (act: (output: string) => unknown): Promise<void> => {
+    const { child, ended, waitForOutput, text } = spawnSkep(t, ['start', '--shards', '2', ...flags])
+    await waitForOutput(/Ctrl-C to stop all replicas/)
+    await act(text())
+    child.kill('SIGTERM')
+    await ended
+  }
+  await start(async (output) => {
+    assert.match(output, /a cluster of 2 replicas in 2 shards/)
+    const controlPort = /^ +r0 +\d +\d+ +\d+ +\d+ +(\d+) /m.exec(output)![1]
+    const removal = await ctlHere(
+      'shards',
+      'remove',
+      '1',
+      '--wait',
+      `--data-dir=${dataDir}`,
+      `--control-port=${controlPort}`,
+    )
+    assert.match(removal.text, /^1 +removed /m)
+  })
+  await start((output) => assert.match(output, /shard 1 was removed, so its replicas are not running/))
+})

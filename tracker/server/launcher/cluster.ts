@@ -21,7 +21,7 @@ import { forceExitIfFileReadHangs } from '../startup/exit.ts'
 import { agentAnnounceUrls, startAgent } from './agent.ts'
 import { clusterBanner, type ReplicaBannerRow } from './banner.ts'
 import { type ReplicaLaunchPlan, replicaLaunchPlans } from './cluster-plan.ts'
-import { addStartedShards } from './shards.ts'
+import { addStartedShards, listRemovedShards } from './shards.ts'
 
 const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 /** The maximum of both `--replicas` and `--shards`. */
@@ -109,18 +109,8 @@ export async function runCluster(
   print(
     `starting ${plans.length} replicas${shards > 1 ? ` in ${shards} shards` : ''}; they serve requests once they have elected a leader`,
   )
-  const children = plans.map(spawnReplica)
-  const failed = await waitForServingOrFirstExit(children, signals)
-  if (signals.startupSignal.aborted) {
-    await stopAllReplicas(children, signals, false)
-    return printStoppedAndReturnOk()
-  }
-  if (failed !== null) {
-    const { plan, exitStatus } = failed
-    print(`${plan.name} failed to start (${formatExit(exitStatus)}, see above); stopping all replicas`)
-    await stopAllReplicas(children, signals, false)
-    return exitStatus.code ?? FAILURE
-  }
+  const children = await startReplicas(plans, keyFile, signals)
+  if (typeof children === 'number') return children
   const rows = await Promise.all(children.map(bannerRowOf))
   const { controlPort } = rows[0]!
   for (const note of await addStartedShards(shards, controlPort, keyFile, signals.startupSignal)) print(note)
@@ -145,6 +135,47 @@ export async function runCluster(
   for (const child of bad) print(`${child.plan.name} exited with ${formatExit(await child.exited)}`)
   print('stopped')
   return bad.length === 0 ? OK : FAILURE
+}
+
+/**
+ * Starts the replicas and resolves with them once they are serving. The replicas of a removed shard never
+ * serve, so they are stopped again. Resolves with an exit code if a replica exits or a signal arrives first.
+ */
+async function startReplicas(
+  plans: readonly ReplicaLaunchPlan[],
+  keyFile: string,
+  signals: Signals,
+): Promise<readonly ReplicaProcess[] | number> {
+  // A shard without data is a new cluster, which may take the number of a removed one.
+  const shardsWithData = new Set(
+    plans.flatMap(({ shard, dataDir }) => (shard !== 0 && existsSync(dataDir) ? shard : [])),
+  )
+  const children = plans.map(spawnReplica)
+  let unused: readonly ReplicaProcess[] = []
+  const waitForServing = async (): Promise<null> => {
+    const { controlPort } = await children[0]!.ready
+    const removed = shardsWithData.size === 0 ? [] : await listRemovedShards(controlPort, keyFile)
+    unused = children.filter(({ plan }) => removed.includes(plan.shard) && shardsWithData.has(plan.shard))
+    await Promise.all(children.map((child) => unused.includes(child) || child.ready))
+    return null
+  }
+  const failed = await Promise.race([
+    waitForServing(),
+    ...children.map((child) => child.exited.then((exitStatus) => ({ plan: child.plan, exitStatus }))),
+    signals.first.then(() => null),
+  ])
+  if (signals.startupSignal.aborted) {
+    await stopAllReplicas(children, signals, false)
+    return printStoppedAndReturnOk()
+  }
+  if (failed !== null) {
+    const { plan, exitStatus } = failed
+    print(`${plan.name} failed to start (${formatExit(exitStatus)}, see above); stopping all replicas`)
+    await stopAllReplicas(children, signals, false)
+    return exitStatus.code ?? FAILURE
+  }
+  await stopAllReplicas(unused, signals, false)
+  return children.filter((child) => !unused.includes(child))
 }
 
 function startClusterAgent(
@@ -192,20 +223,6 @@ function spawnReplica(plan: ReplicaLaunchPlan): ReplicaProcess {
   })
   return { plan, process: child, ready, exited }
 }
-
-/**
- * Resolves with null once all replicas are serving or a signal arrives, or with the first replica that exits
- * before that.
- */
-const waitForServingOrFirstExit = (
-  children: readonly ReplicaProcess[],
-  signals: Signals,
-): Promise<{ plan: ReplicaLaunchPlan; exitStatus: ExitStatus } | null> =>
-  Promise.race([
-    Promise.all(children.map((child) => child.ready)).then(() => null),
-    ...children.map((child) => child.exited.then((exitStatus) => ({ plan: child.plan, exitStatus }))),
-    signals.first.then(() => null),
-  ])
 
 /**
  * Stops all replicas concurrently, or one by one if they purge their data and must leave the cluster first.

@@ -9,6 +9,19 @@ import { type ClusterClient, clusterClient } from '../../commands/ctl/common/cli
 const POLL_INTERVAL_MS = 200
 const REGISTRATION_TIMEOUT_MS = 60_000
 
+const localClientOf = async (controlPort: number, keyFile: string): Promise<ClusterClient> =>
+  clusterClient(
+    `http://127.0.0.1:${controlPort}`,
+    (await readNetworkKeys(keyFile)).keys.map(deriveControlApiToken),
+  )
+
+/** Returns the numbers of the removed shards, or none if the replica cannot list them. */
+export async function listRemovedShards(controlPort: number, keyFile: string): Promise<number[]> {
+  const client = await localClientOf(controlPort, keyFile)
+  const { shards } = await client.listShards({}).catch(() => ({ shards: [] }))
+  return shards.flatMap(({ id, phase }) => (phase === ShardPhase.REMOVED ? id : []))
+}
+
 /**
  * Adds those of the first `count` shards that are new, once they have registered with shard 0. Their slots
  * move in the background. Returns notes for the user, such as why that failed.
@@ -19,8 +32,7 @@ export async function addStartedShards(
   keyFile: string,
   signal: AbortSignal,
 ): Promise<string[]> {
-  const tokens = (await readNetworkKeys(keyFile)).keys.map(deriveControlApiToken)
-  const client = clusterClient(`http://127.0.0.1:${controlPort}`, tokens)
+  const client = await localClientOf(controlPort, keyFile)
   const deadlineMs = performance.now() + REGISTRATION_TIMEOUT_MS
   for (;;)
     try {
@@ -48,6 +60,9 @@ async function tryAddShards(client: ClusterClient, count: number): Promise<strin
     ),
     ...started
       .filter((id) => phaseOf(id) === ShardPhase.REMOVED)
-      .map((id) => `shard ${id} was removed and owns no slots; delete its data directories to add it again`),
+      .map(
+        (id) =>
+          `shard ${id} was removed, so its replicas are not running; delete its data directories to add it again`,
+      ),
   ]
 }

@@ -9,6 +9,8 @@ const UPDATE_INTERVAL_MS = 1000
 /** The time constant of the moving average of request rates. */
 const AVERAGING_MS = 10_000
 const TOP_TORRENT_COUNT = 10
+/** A torrent with fewer sampled requests is not reported, because its rate would be mostly sampling error. */
+const MIN_SAMPLES_PER_TORRENT = 3
 
 export class LoadMeter {
   /** The moving average of the requests per second for each slot. */
@@ -46,7 +48,9 @@ export class LoadMeter {
     const samples = this.routes.recentSamples((total * AVERAGING_MS) / 1000)
     return {
       slotRates: ALL_SLOTS.map((slot) => Math.round(this.slotRates[slot]! * 100) / 100),
-      torrentRates: busiestTorrents(samples.map((infoHash) => [infoHash, total / samples.length])),
+      torrentRates: busiestTorrents(samples.map((infoHash) => [infoHash, 1]))
+        .filter(([, count]) => count >= MIN_SAMPLES_PER_TORRENT)
+        .map(([infoHash, count]) => [infoHash, (count * total) / samples.length]),
     }
   }
 }

@@ -85,8 +85,13 @@ export function withShardsAdded(
   ids: readonly number[],
 ): Topology {
   for (const id of ids) {
-    const phase = findShard(topology, id)?.phase ?? 'removed'
-    if (phase === 'removed') throw notRegisteredError(id)
+    const phase = findShard(topology, id)?.phase
+    if (phase === undefined) throw notRegisteredError(id)
+    if (phase === 'removed')
+      throw new ShardRequestError(
+        'precondition',
+        `shard ${id} was removed and has not registered again; start its replicas with empty data directories and try again`,
+      )
     if (phase === 'retiring')
       throw new ShardRequestError(
         'precondition',

@@ -110,8 +110,9 @@ async function changeShards(
         : client.cancelMigrations({}))
   const verb = action === 'cancel' ? 'canceled the move of' : dryRun ? 'would move' : 'moving'
   if (wantsJson) print(JSON.stringify({ moves: moves.map(({ from, to, slots }) => ({ from, to, slots })) }))
+  else if (action === 'cancel')
+    print([...formatMoves(verb, moves), 'no slots move until the next rebalance, add or remove'].join('\n'))
   else print(moves.length === 0 ? 'no slots have to move' : formatMoves(verb, moves).join('\n'))
-  if (action === 'cancel' && !wantsJson) print('no slots move until the next rebalance, add or remove')
   return options.wait === true && !dryRun
     ? await waitForMoves(context, action === 'remove' ? shards : [])
     : undefined
@@ -182,7 +183,7 @@ function formatShardRow(shard: proto.Shard): string[] {
     ShardPhase[phase].toLowerCase(),
     String(slots),
     // Only the leader reports the sizes.
-    ...(leader === '' ? sizes.fill('?') : sizes),
+    ...(leader === '' ? sizes.fill(phase === ShardPhase.REMOVED ? '-' : '?') : sizes),
     formatRounded(shard.requestsPerSecond),
     leader || '-',
     `${responding} of ${replicas.length}${wanted}`,
