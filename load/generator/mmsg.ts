@@ -199,7 +199,7 @@ function createLoadSockets(
   const slots = block(MAX_SLOTS * SLOT_BYTES)
   const incoming = block(MAX_RECEIVE_BATCH * options.maxResponseBytes)
   const one = buildMessageHeaders(block, segments, 1, 0, 0)
-  const each = buildMessageHeaders(block, segments, MAX_SEGMENTS, SEGMENT_BYTES, SEGMENT_BYTES)
+  let each = buildMessageHeaders(block, segments, MAX_SEGMENTS, SEGMENT_BYTES, SEGMENT_BYTES)
   const out = buildMessageHeaders(block, slots, MAX_SLOTS, SLOT_BYTES, 0)
   const into = buildMessageHeaders(
     block,
@@ -234,6 +234,7 @@ function createLoadSockets(
         if (![5, 22, 92].includes(errno())) return took(-1, count)
         segmentation = false
       }
+      if (each.iovecs.words[2] !== size) each = buildMessageHeaders(block, segments, MAX_SEGMENTS, size, size)
       return took(libc.sendmmsg(fds[k], each.messages.pointer, count, MSG_DONTWAIT), count)
     },
     slotSendBuffer: slots.bytes,

@@ -89,10 +89,11 @@ const MAX_CHAIN_STEPS = 4096
 /** Maximum number of index searches for one lookup while the table keeps changing. */
 const MAX_SEARCH_TRIES = 4
 /**
- * Maximum number of attempts to read a credential record while it is being written. These attempts take far
- * longer than the write.
+ * A reader retries a record that is being written this often without a pause. After that, the writer is
+ * probably descheduled, so the reader sleeps for a millisecond before each further attempt.
  */
-const MAX_READ_TRIES = 1 << 16
+const READ_TRIES_WITHOUT_PAUSE = 1024
+const MAX_READ_TRIES = READ_TRIES_WITHOUT_PAUSE + 3000
 
 export type Credential = {
   readonly kind: CredentialKind
@@ -299,7 +300,10 @@ function tryReadCredentialRecord(store: Store, k: number, to: Int32Array): boole
   const C = store.credentialRecords
   for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
     const sequence = Atomics.load(C, k)
-    if ((sequence & 1) !== 0) continue
+    if ((sequence & 1) !== 0) {
+      if (tries >= READ_TRIES_WITHOUT_PAUSE) Atomics.wait(C, k, sequence, 1)
+      continue
+    }
     for (let i = 1; i < CREDENTIAL_WORDS; i++) to[i] = C[k + i]!
     // On weakly ordered CPUs, plain reads can be reordered after an atomic load. A compare-exchange acts as a
     // fence.

@@ -3,7 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
+import { once } from 'node:events'
 import { test } from 'node:test'
+import { Worker } from 'node:worker_threads'
 import { batchEntry, bootstrapEntry, clusterVersionEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { chunkWithoutSecrets, loadTableFromChunks, rehashTable } from '../machine/backup-conversion.ts'
@@ -59,6 +61,18 @@ test('the passkey hash is BLAKE2s-256 at every length', () => {
     hashPasskeyText(passkey, out)
     assert.equal(Buffer.from(out.buffer).toString('hex'), hash('blake2s256', passkey))
   }
+})
+
+test('a passkey stays valid while the thread that writes its record is descheduled', async () => {
+  const { store, stage, commit, isValid } = setUp()
+  stage(1, ['ada'])
+  commit(1)
+  const slowWriter = `const { parentPort, workerData: records } = require('node:worker_threads')
+    Atomics.add(records, 0, 1)
+    parentPort.postMessage('writing')
+    setTimeout(() => Atomics.add(records, 0, 1), 100)`
+  await once(new Worker(slowWriter, { eval: true, workerData: store.credentialRecords }), 'message')
+  assert.ok(isValid('ada'))
 })
 
 test('slots beyond the first 65,536 never repeat a number that cluster version 4 used', () => {
