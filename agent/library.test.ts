@@ -251,6 +251,7 @@ describe("a dataset's torrent", CONCURRENT_TEST_OPTIONS, () => {
       { command: 'rename', torrent: infoHash, file: 0, name: 'other' },
       { command: 'prioritize', torrent: infoHash, files: [{ file: 0, priority: 'skip' }] },
       { command: 'trackers', torrent: infoHash, add: ['udp://127.0.0.1:9'] },
+      { command: 'remove', torrents: [infoHash], data: true },
     ]
     for (const request of requests)
       await assert.rejects(f.client.request(request), /belongs to a Torrent resource/)

@@ -315,7 +315,10 @@ export class Session {
    * are removed even then.
    */
   async remove(entries: readonly TorrentHandle[], data: boolean, adopted = false): Promise<Removed> {
-    if (data) for (const entry of entries) entry.throwIfInPublishDir('delete the data of')
+    for (const entry of data ? entries : []) {
+      entry.throwIfInPublishDir('delete the data of')
+      entry.throwIfInDataset('delete the data of')
+    }
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record
       this.torrentsByInfoHash.delete(infoHash)
