@@ -801,7 +801,8 @@ spec:
                     terminationGracePeriodSeconds: 60
                     drainSeconds: 5
                 paused:
-                  description: Pause reconciliation. The operator only updates the status. Defaults to false.
+                  description: Pause reconciliation. The operator only updates the status, and applies storage.retention and
+                    purgeOnDelete. Defaults to false.
                   type: boolean
                   default: false
                 hibernated:

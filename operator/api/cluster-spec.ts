@@ -668,7 +668,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
   paused: fieldWithCrdDefault(
     BOOLEAN_SCHEMA,
     false,
-    'Pause reconciliation. The operator only updates the status.',
+    'Pause reconciliation. The operator only updates the status, and applies storage.retention and purgeOnDelete.',
   ),
   hibernated: fieldWithCrdDefault(BOOLEAN_SCHEMA, false, 'Stop all pods but keep their volumes.'),
   rollout: fieldWithCrdDefault(ROLLOUT_SCHEMA, {}, 'Rolling update settings.'),

@@ -43,15 +43,16 @@ export type PlannerCheck = {
  */
 const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
   { name: 'cache', findDecision: lifecycle.waitForFreshCache },
-  // This precedes `paused` and `deletion`, so that volumes that the spec retains are never deleted.
+  // This precedes `deletion`, so that volumes that the spec retains are never deleted.
   { name: 'claim release', findDecision: lifecycle.planClaimRelease },
   { name: 'shard lifecycle', findDecision: planShardLifecycle },
   { name: 'deletion', findDecision: lifecycle.planClusterDeletion },
+  // A suspended cluster can be uninstalled together with its operator, so these two come first.
+  { name: 'claim adoption', findDecision: lifecycle.planClaimAdoption },
+  { name: 'finalizer', findDecision: lifecycle.planFinalizerChange },
   { name: 'paused', findDecision: lifecycle.waitWhilePaused },
   { name: 'specification', findDecision: lifecycle.waitIfSpecInvalid },
   { name: 'version skew', findDecision: waitIfVersionSkewTooLarge },
-  { name: 'claim adoption', findDecision: lifecycle.planClaimAdoption },
-  { name: 'finalizer', findDecision: lifecycle.planFinalizerChange },
   { name: 'old volumes', findDecision: lifecycle.waitForOldVolumeDeletion },
   { name: 'network key', findDecision: waitIfNetworkKeyMissing },
   { name: 'service failover', findDecision: planServiceFailover },
