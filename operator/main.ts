@@ -83,11 +83,14 @@ async function runOperator(config: OperatorConfig): Promise<number> {
   const queue = createWorkQueue()
   const fingerprints = new Map<string, string>()
   let wake = (): void => {}
+  const policyNamesIn = (namespace: string): string[] =>
+    api.listCached('TorrentPolicy', namespace).map(({ metadata }) => metadata.name)
   const api = createCachingKubernetesApi(kube, REAL_CLOCK, {
     watchedNamespaces: config.namespaces,
     reportingInstance: hostname(),
     onCacheChange(kind, change) {
-      for (const key of keysToReconcile(kind, change, fingerprints)) queue.add(key, REAL_CLOCK.nowMs())
+      for (const key of keysToReconcile(kind, change, fingerprints, policyNamesIn))
+        queue.add(key, REAL_CLOCK.nowMs())
       wake()
     },
     onWatchError: (message) => log.warn({ reason: message }, 'watch failed, restarting'),
@@ -255,10 +258,12 @@ const createTorrentsContext = (
   sharedAgentsNamespace: config.agentsNamespace || kube.ownNamespace,
   watchedNamespaces: config.namespaces,
   clientsByPodUid: new Map(),
+  runningGroupKeys: new Set(),
+  tokenErrorsBySecret: new Map(),
   nowMs: () => Date.now(),
-  onError: (torrent, error) =>
+  onError: (resource, error) =>
     log[isWriteConflict(error) ? 'debug' : 'warn'](
-      { resource: `Torrent/${torrent}`, reason: errorMessageOf(error) },
+      { resource, reason: errorMessageOf(error) },
       'reconcile failed',
     ),
 })

@@ -67,6 +67,7 @@ export class Dataset {
   private lastTask: Promise<unknown> = Promise.resolve()
   private isReconciling = false
   private isRemoving = false
+  private announceRetriedAtMs = 0
   /** The state that the last cleanup saved. */
   private savedJson = ''
   /** The version that is known to be visible, and when that was last checked. */
@@ -202,6 +203,7 @@ export class Dataset {
       await this.dropVersion(infoHash)
       throw new Error(problem!)
     }
+    this.retryFailedAnnounce(version)
     const isCheckDue =
       this.visible?.infoHash !== infoHash ||
       performance.now() > this.visible.checkedAtMs + VISIBLE_FILES_CHECK_INTERVAL_MS
@@ -213,6 +215,17 @@ export class Dataset {
     this.history = [infoHash, ...this.history.filter((other) => other !== infoHash)]
     await this.cleanUpAndSave()
     this.visible = { infoHash, checkedAtMs: performance.now() }
+  }
+
+  /**
+   * A tracker with an allow list rejects a new version until the operator has added it, and can request a
+   * delay of an hour.
+   */
+  private retryFailedAnnounce(version: TorrentHandle): void {
+    const isFailing = version.trackerStatuses().every(({ state }) => state === 'failing')
+    if (!isFailing || performance.now() < this.announceRetriedAtMs + RETRY_DELAY_MS) return
+    this.announceRetriedAtMs = performance.now()
+    version.announceNow()
   }
 
   private async startDownload(infoHash: string, torrent: TorrentSource): Promise<void> {

@@ -2,7 +2,12 @@
 
 import { join } from 'node:path'
 import type { Command } from '@skep/wire/agent/control.ts'
-import { type DatasetList, type DatasetRow, datasetSpecFields } from '@skep/wire/agent/datasets.ts'
+import {
+  type DatasetList,
+  type DatasetRow,
+  datasetSpecFields,
+  MAX_DATASETS,
+} from '@skep/wire/agent/datasets.ts'
 import * as v from 'valibot'
 import { CommandError } from '../api/auth/command-error.ts'
 import { readFileIfExists } from '../storage/fs/state-files.ts'
@@ -10,7 +15,6 @@ import { Dataset, type DatasetContext, STATE_FILE_NAME } from './dataset.ts'
 import { listNames, STORE_DIR_NAME } from './files.ts'
 
 const RECONCILE_INTERVAL_MS = 500
-const MAX_DATASETS = 1000
 
 const stateFileSchema = v.pipe(
   v.string(),

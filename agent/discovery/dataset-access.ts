@@ -4,7 +4,7 @@
 
 import { createHmac } from 'node:crypto'
 import { BlockList, isIP } from 'node:net'
-import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import type { Network } from '../network/network.ts'
 import { type AddressPolicy, type HostPort, isOnOwnNetwork, newAddressPolicy } from './address-policy.ts'
@@ -49,10 +49,7 @@ export class DatasetAccess {
 
   /** Returns the 20 bytes that replace a version's info-hash in announces and handshakes. */
   swarmIdOf(infoHash: string): Uint8Array {
-    return createHmac('sha256', this.clusterKey)
-      .update(`dataset swarm ${infoHash}`)
-      .digest()
-      .subarray(0, INFO_HASH_BYTES)
+    return datasetSwarmId(createHmac, this.clusterKey, infoHash)
   }
 
   admitsPeer(role: DatasetRole, address: string): boolean {

@@ -23,6 +23,8 @@ export const certificateSecretName = (cluster: string, purpose: 'tls' | 'replica
   `${cluster}-${purpose}`
 /** Name of the operator-generated network key Secret. */
 export const networkKeySecretName = (cluster: string): string => `${cluster}-network-key`
+/** Name of the Secret with the token that the cluster's agents share. */
+export const agentsTokenSecretName = (cluster: string): string => `${cluster}-agents-token`
 /** Name of the TrackerCluster of a shard other than 0. */
 export const shardClusterName = (cluster: string, shard: number): string => `${cluster}-s${shard}`
 export const jobName = (cluster: string, purpose: string, ordinal: number): string =>

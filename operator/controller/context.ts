@@ -3,6 +3,7 @@
 
 import type { KubeObject, KubernetesApi, ReplicaControlApi } from '../api/clients.ts'
 import { selectorLabels } from '../api/labels.ts'
+import { agentsTokenSecretName } from '../api/names.ts'
 import type { ReplicaStatusReport } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { createRecentWriteTracker, type RecentWriteTracker } from '../kube/recent-writes.ts'
@@ -80,4 +81,18 @@ export const getOrCreateClusterState = (
   }
   context.statesByClusterKey.set(key, state)
   return state
+}
+
+/** Returns the token of a cluster's agents, or null if its Secret does not exist. */
+export async function readAgentsToken(
+  api: Pick<KubernetesApi, 'getFromServer'>,
+  namespace: string,
+  cluster: string,
+): Promise<string | null> {
+  const secret = await api.getFromServer('Secret', namespace, agentsTokenSecretName(cluster))
+  return secret === null
+    ? null
+    : Buffer.from(secret.data?.token ?? '', 'base64')
+        .toString()
+        .trim()
 }

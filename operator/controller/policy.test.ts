@@ -2,7 +2,9 @@
 // deleted.
 
 import assert from 'node:assert/strict'
+import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
+import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import type { TorrentPolicy } from '../api/types.ts'
 import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
 import {
@@ -18,7 +20,7 @@ const INFO_HASH_A = 'a'.repeat(40)
 const INFO_HASH_B = 'b'.repeat(40)
 
 /** Fakes the replicas' lists. A write to the leader is replicated to the pods that `linked` returns. */
-const fakeReplicatedAccessLists = (linked: () => readonly string[]) => {
+const fakeReplicatedAccessLists = (linked: () => readonly string[], expectedList = 'Deny') => {
   const off: ObservedAccessList = { isEnabled: false, revision: 0, hexEntries: [] }
   const at = new Map<string, ObservedAccessList>()
   const requests: string[] = []
@@ -27,7 +29,7 @@ const fakeReplicatedAccessLists = (linked: () => readonly string[]) => {
   }
   const lists: AccessListClient = {
     async readList(address, list) {
-      assert.equal(list, 'Deny')
+      assert.equal(list, expectedList)
       return at.get(address.podName) ?? off
     },
     async replaceList(address, _list, hashes, revision) {
@@ -101,6 +103,30 @@ test('a TorrentPolicy writes its list to the leader, counts replicas that have i
   await reconcilePolicy(w, lists, 'ns', 'p')
   assert.deepEqual(requests, ['demo-1 off'])
   assert.equal(w.apiServer.get('TorrentPolicy', 'ns', 'p'), null)
+})
+
+test("an Allow list also has the swarms of its cluster's datasets", async () => {
+  const w = createTestContext()
+  const { lists, at } = fakeReplicatedAccessLists(() => [], 'Allow')
+  createDemoCluster(w, {}, { leader: 'demo-0' })
+  createRunningDemoPods(w, 1)
+  createTorrentPolicy(w, 'p', { list: 'Allow', infoHashes: [INFO_HASH_A] })
+  const metadata = { name: 'demo-agents-token', namespace: 'ns' }
+  w.apiServer.create({ apiVersion: 'v1', kind: 'Secret', metadata, data: { token: btoa('key') } })
+  const createTorrent = (name: string, spec: object, status: object): void => {
+    const torrent = { apiVersion: 'skep.dev/v1alpha1', kind: 'Torrent', metadata: { name, namespace: 'ml' } }
+    w.apiServer.putStatus(w.apiServer.create({ ...torrent, spec: { ...spec } }), status)
+  }
+  createTorrent('model', {}, { agentsNamespace: 'ns', infoHash: INFO_HASH_B })
+  createTorrent('unpublished', {}, { agentsNamespace: 'ns' })
+  createTorrent('other-namespace', {}, { agentsNamespace: 'ml', infoHash: INFO_HASH_A })
+  createTorrent('other-cluster', { clusterName: 'other' }, { agentsNamespace: 'ns', infoHash: INFO_HASH_A })
+  await reconcilePolicy(w, lists, 'ns', 'p')
+  assert.deepEqual(
+    at.get('demo-0')!.hexEntries,
+    [INFO_HASH_A, datasetSwarmId(createHmac, 'key', INFO_HASH_B).toHex()].sort(),
+  )
+  assert.match(formatReadyCondition(w, 'p'), /^True Applied/)
 })
 
 test('the older of two TorrentPolicies for one list is applied, and the newer takes over when the older is deleted', async () => {

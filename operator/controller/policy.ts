@@ -2,12 +2,14 @@
 // replicas have applied it. Deleting the policy disables the list. Policies for the same list are not merged;
 // the oldest wins.
 
+import { createHmac } from 'node:crypto'
+import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
-import type { Condition, TorrentPolicy, TrackerCluster } from '../api/types.ts'
+import type { Condition, Torrent, TorrentPolicy, TrackerCluster } from '../api/types.ts'
 import { formatRfc3339 } from '../api/units.ts'
 import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
-import { type ReconcileContext, replicaPodsOf } from './context.ts'
+import { type ReconcileContext, readAgentsToken, replicaPodsOf } from './context.ts'
 import { controlApiAddressOf } from './observe.ts'
 import { buildDesiredAccessList, olderConflictingPolicy } from './policy-list.ts'
 import { writeStatusIfChanged } from './status.ts'
@@ -116,24 +118,24 @@ const applyPolicyToCluster = async (
     ? null
     : await setFinalizers(context, policy, [...finalizers, POLICY_FINALIZER])
   const { list } = policy.spec
+  const datasets = list === 'Allow' ? await datasetSwarmIdsOf(context, cluster) : []
+  const entries = [...new Set([...desired.infoHashes, ...datasets])].sort()
   const current = await lists.readList(leader, list)
-  const revision = matchesDesiredList(current, desired.infoHashes)
+  const revision = matchesDesiredList(current, entries)
     ? current.revision
-    : await lists.replaceList(leader, list, desired.infoHashes, current.revision)
+    : await lists.replaceList(leader, list, entries, current.revision)
   const seen = await Promise.allSettled(replicas.map((at) => lists.readList(at, list)))
-  const applied = seen.filter(
-    (s) => s.status === 'fulfilled' && matchesDesiredList(s.value, desired.infoHashes),
-  ).length
+  const applied = seen.filter((s) => s.status === 'fulfilled' && matchesDesiredList(s.value, entries)).length
   const appliedText = `${applied} of ${replicas.length}`
   const complete = applied === replicas.length
   return {
     readyCondition: {
       isReady: complete,
       reason: complete ? 'Applied' : 'Propagating',
-      message: `${formatCount(desired.infoHashes.length, 'torrent')}, applied on ${appliedText} replicas`,
+      message: `${formatCount(entries.length, 'torrent')}, applied on ${appliedText} replicas`,
     },
     statusFields: {
-      entries: desired.infoHashes.length,
+      entries: entries.length,
       revision,
       appliedReplicas: appliedText,
       inForce: appliedText,
@@ -141,6 +143,23 @@ const applyPolicyToCluster = async (
     requeueAfterMs: complete ? POLICY_RESYNC_INTERVAL_MS : REQUEUE_WHEN_NOT_READY_MS,
     patchedPolicy,
   }
+}
+
+/** Returns the secret swarm IDs of the Torrents on the cluster's agents, which a user cannot list. */
+const datasetSwarmIdsOf = async (
+  { api }: ReconcileContext,
+  { metadata }: TrackerCluster,
+): Promise<string[]> => {
+  const { namespace, name } = metadata
+  const infoHashes = (api.listCached('Torrent', null) as unknown as readonly Torrent[])
+    .filter(
+      ({ spec, status }) => status?.agentsNamespace === namespace && (spec.clusterName ?? name) === name,
+    )
+    .flatMap(({ status }) => status!.infoHash ?? [])
+  const token = infoHashes.length === 0 ? null : await readAgentsToken(api, namespace, name)
+  return token === null
+    ? []
+    : infoHashes.map((infoHash) => datasetSwarmId(createHmac, token, infoHash).toHex())
 }
 
 const matchesDesiredList = (current: ObservedAccessList, desired: readonly string[]): boolean =>

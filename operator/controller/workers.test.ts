@@ -34,6 +34,23 @@ test('a change to the spec or metadata triggers a reconcile, and a status change
   assert.equal(fingerprints.size, 0)
 })
 
+test('a new version of a Torrent triggers a reconcile of the policies next to its agents', () => {
+  const fingerprints = new Map<string, string>()
+  const woken = (status: object): string[] => {
+    const object = {
+      ...fakeTrackerCluster(),
+      kind: 'Torrent',
+      status: { agentsNamespace: 'skep', ...status },
+    }
+    return keysToReconcile('Torrent', { type: 'put', object }, fingerprints, (namespace) => [
+      `in-${namespace}`,
+    ])
+  }
+  woken({})
+  assert.deepEqual(woken({ infoHash: 'a' }), ['Torrent/*/*', 'TorrentPolicy/skep/in-skep'])
+  assert.deepEqual(woken({ infoHash: 'a', progress: '50%' }), [])
+})
+
 test('a change to an owned object triggers a reconcile of its owner', () => {
   const woken = (labels: Record<string, string>): string[] =>
     keysToReconcile('Pod', { type: 'put', object: fakePodWithLabels(labels) }, new Map())

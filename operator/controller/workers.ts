@@ -32,12 +32,14 @@ const CUSTOM_RESOURCE_KINDS: readonly string[] = [
 /**
  * Returns the keys to reconcile after a change. Status-only changes to a custom resource are ignored, because
  * the operator's own status writes would otherwise cause an endless loop. `fingerprints` holds a fingerprint
- * of each resource's last seen metadata.
+ * of each resource's last seen metadata. A Torrent's new info-hash does count, because an Allow list in the
+ * namespace of its agents must include it.
  */
 export const keysToReconcile = (
   kind: WatchedKind,
   { type, object }: CacheChange,
   fingerprints: Map<string, string>,
+  policyNamesIn: (namespace: string) => readonly string[] = () => [],
 ): QueueKey[] => {
   const { namespace = '', name, labels = {} } = object.metadata
   if (CUSTOM_RESOURCE_KINDS.includes(kind)) {
@@ -46,7 +48,10 @@ export const keysToReconcile = (
     if (fingerprints.get(key) === fingerprint) return []
     if (fingerprint === '') fingerprints.delete(key)
     else fingerprints.set(key, fingerprint)
-    return [kind === 'Torrent' ? TORRENTS_QUEUE_KEY : key]
+    if (kind !== 'Torrent') return [key]
+    const agentsNamespace = String(object.status?.agentsNamespace ?? namespace)
+    const policies = policyNamesIn(agentsNamespace)
+    return [TORRENTS_QUEUE_KEY, ...policies.map((one) => queueKeyOf('TorrentPolicy', agentsNamespace, one))]
   }
   if (kind === 'Pod' && labels[COMPONENT_LABEL] === 'agent') return [TORRENTS_QUEUE_KEY]
   const keys: QueueKey[] = []
@@ -57,9 +62,9 @@ export const keysToReconcile = (
   return keys
 }
 
-const serializeWatchedMetadata = ({ metadata }: KubeObject): string => {
+const serializeWatchedMetadata = ({ metadata, status }: KubeObject): string => {
   const { uid, generation, annotations, finalizers, deletionTimestamp } = metadata
-  return JSON.stringify([uid, generation, annotations, finalizers, deletionTimestamp])
+  return JSON.stringify([uid, generation, annotations, finalizers, deletionTimestamp, status?.infoHash])
 }
 
 /**

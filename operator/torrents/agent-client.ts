@@ -13,7 +13,12 @@ import {
   PROTOCOL,
   tokenSubprotocol,
 } from '@skep/wire/agent/control-socket.ts'
-import { DATASET_FAILURE_REASONS, type DatasetRow, datasetSpecFields } from '@skep/wire/agent/datasets.ts'
+import {
+  DATASET_FAILURE_REASONS,
+  type DatasetRow,
+  datasetSpecFields,
+  MAX_DATASETS,
+} from '@skep/wire/agent/datasets.ts'
 import * as v from 'valibot'
 import { WebSocket } from 'ws'
 
@@ -27,22 +32,26 @@ const failureSchema = v.nullable(
   v.object({ reason: v.fallback(v.picklist(DATASET_FAILURE_REASONS), 'StorageError'), message: v.string() }),
 )
 const datasetListSchema = v.object({
-  datasets: v.array(
-    v.object({
-      ...datasetSpecFields,
-      state: v.picklist(['waiting', 'downloading', 'ready', 'removing']),
-      progress: v.number(),
-      isReceiving: v.boolean(),
-      sizeBytes: nonNegativeIntegerSchema,
-      failure: failureSchema,
-      fetch: v.nullable(
-        v.object({
-          originBytes: nonNegativeIntegerSchema,
-          infoHash: v.nullable(infoHashSchema),
-          failure: failureSchema,
-        }),
-      ),
-    }),
+  datasets: v.pipe(
+    v.array(v.unknown()),
+    v.maxLength(MAX_DATASETS),
+    v.array(
+      v.object({
+        ...datasetSpecFields,
+        state: v.picklist(['waiting', 'downloading', 'ready', 'removing']),
+        progress: v.number(),
+        isReceiving: v.boolean(),
+        sizeBytes: nonNegativeIntegerSchema,
+        failure: failureSchema,
+        fetch: v.nullable(
+          v.object({
+            originBytes: nonNegativeIntegerSchema,
+            infoHash: v.nullable(infoHashSchema),
+            failure: failureSchema,
+          }),
+        ),
+      }),
+    ),
   ),
 })
 const replySchema = v.pipe(
@@ -102,7 +111,7 @@ export class AgentClient {
     const isNew = peers.join() !== this.sentPeers
     const result = await this.request({ command: 'datasets', ...(isNew && { peers: [...peers] }) })
     this.sentPeers = peers.join()
-    return v.parse(datasetListSchema, result).datasets
+    return v.parse(datasetListSchema, result, { abortEarly: true }).datasets
   }
 
   /** Returns the .torrent file of a version in base64, with the comment that lists its origins. */

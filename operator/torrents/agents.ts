@@ -6,6 +6,8 @@ import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import type { DatasetRow } from '@skep/wire/agent/datasets.ts'
 import type { KubeObject, KubernetesApi } from '../api/clients.ts'
 import { CLUSTER_NAME_LABEL, COMPONENT_LABEL, OPERATOR_ANNOTATION } from '../api/labels.ts'
+import { agentsTokenSecretName } from '../api/names.ts'
+import { readAgentsToken } from '../controller/context.ts'
 import type { LabelsByNode } from '../kube/node-labels.ts'
 import { AgentClient } from './agent-client.ts'
 
@@ -43,8 +45,12 @@ export type AgentGroup = {
   readonly cluster: string
   /** True if another operator manages the cluster. `agents` is then empty. */
   readonly isForeign: boolean
+  /** Why the agents' token cannot be read or created. */
+  readonly tokenError?: Error
   readonly agents: readonly Agent[]
 }
+
+export const keyOfGroup = ({ namespace, cluster }: AgentGroup): string => `${namespace}/${cluster}`
 
 type AgentPod = KubeObject & {
   readonly spec?: {
@@ -63,13 +69,14 @@ type AgentPod = KubeObject & {
 
 /**
  * Polls the agents of the clusters that `operator` manages. `clientsByPodUid` holds the connections between
- * calls.
+ * calls. The groups in `skippedGroupKeys` are not polled, and have no agents in the result.
  */
 export async function observeAgents(
   api: TorrentsApi,
   clientsByPodUid: Map<string, AgentClient>,
   operator: string,
   nowMs: number,
+  skippedGroupKeys: ReadonlySet<string>,
 ): Promise<AgentGroup[]> {
   const pods = api.listCached('Pod', null, { [COMPONENT_LABEL]: 'agent' }) as readonly AgentPod[]
   const uids = new Set(pods.map(({ metadata }) => metadata.uid))
@@ -86,7 +93,8 @@ export async function observeAgents(
       // A new cluster has no status yet. Two operators would both create the token of its agents.
       const manager =
         owner?.metadata.annotations?.[OPERATOR_ANNOTATION] ?? owner?.status?.operator ?? operator
-      if (manager !== operator) return { namespace, cluster, isForeign: true, agents: [] }
+      const isForeign = manager !== operator
+      if (isForeign || skippedGroupKeys.has(key)) return { namespace, cluster, isForeign, agents: [] }
       const token = await readOrCreateToken(api, namespace, cluster).catch((error: Error) => error)
       const peers = members.flatMap(addressesOf).sort()
       // While a pod is being replaced, two can have the same name. The later entry, the newer pod, wins.
@@ -105,7 +113,13 @@ export async function observeAgents(
           ...(await pollPod(pod, client, token, peers)),
         }
       })
-      return { namespace, cluster, isForeign: false, agents: await Promise.all(agents) }
+      return {
+        namespace,
+        cluster,
+        isForeign,
+        agents: await Promise.all(agents),
+        ...(token instanceof Error && { tokenError: token }),
+      }
     }),
   )
 }
@@ -149,12 +163,11 @@ const agentNameOf = (pod: AgentPod): string =>
 
 /** Returns the agents' token. Their pods wait for its Secret, which is deleted with the TrackerCluster. */
 async function readOrCreateToken(api: TorrentsApi, namespace: string, cluster: string): Promise<string> {
-  const name = `${cluster}-agents-token`
-  const existing = await api.getFromServer('Secret', namespace, name)
-  if (existing !== null)
-    return Buffer.from(existing.data?.token ?? '', 'base64')
-      .toString()
-      .trim()
+  const name = agentsTokenSecretName(cluster)
+  const existing = await readAgentsToken(api, namespace, cluster)
+  if (existing === '')
+    throw new Error(`the Secret ${name} has no entry token; delete it, and the operator creates a new one`)
+  if (existing !== null) return existing
   const owner = api.getCached('TrackerCluster', namespace, cluster)
   if (owner === null || owner.metadata.deletionTimestamp !== undefined)
     throw new Error(`the Secret ${name} and the TrackerCluster ${cluster} do not exist`)

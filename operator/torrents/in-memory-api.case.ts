@@ -14,6 +14,9 @@ export class InMemoryCluster {
   readonly labelsByNode = new Map<string, Record<string, string>>()
   /** Added to the operator's clock, so that tests need not wait for its delays. */
   clockOffsetMs = 0
+  onError: TorrentsContext['onError'] = (_, error) => {
+    throw error
+  }
   private readonly objects = new Map<string, KubeObject>()
   private readonly context: TorrentsContext
   private lastUid = 0
@@ -43,10 +46,10 @@ export class InMemoryCluster {
       sharedAgentsNamespace: '',
       watchedNamespaces: [],
       clientsByPodUid: new Map(),
+      runningGroupKeys: new Set(),
+      tokenErrorsBySecret: new Map(),
       nowMs: () => Date.now() + this.clockOffsetMs,
-      onError(_, error) {
-        throw error
-      },
+      onError: (resource, error) => this.onError(resource, error),
     }
     this.putSecret('skep-agents-token', { token: AGENTS_TOKEN })
   }
@@ -68,7 +71,13 @@ export class InMemoryCluster {
   }
 
   /** Adds a node with the pod of a DaemonSet, whose agent listens at this address. */
-  putAgent(node: string, ip: string, controlPort: number, labels: Record<string, string> = {}): void {
+  putAgent(
+    node: string,
+    ip: string,
+    controlPort: number,
+    labels: Record<string, string> = {},
+    cluster = 'skep',
+  ): void {
     this.labelsByNode.set(node, labels)
     this.put({
       apiVersion: 'v1',
@@ -77,7 +86,7 @@ export class InMemoryCluster {
         name: node,
         namespace: NAMESPACE,
         uid: String(++this.lastUid),
-        labels: { 'skep.dev/cluster': 'skep', 'skep.dev/part': 'agent' },
+        labels: { 'skep.dev/cluster': cluster, 'skep.dev/part': 'agent' },
         ownerReferences: [{ kind: 'DaemonSet' }],
       },
       spec: { nodeName: node, containers: [{ ports: [{ name: 'control', containerPort: controlPort }] }] },

@@ -22,9 +22,17 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
-import { httpGet, startTracker, type Tracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
+import {
+  callControl,
+  httpGet,
+  startTracker,
+  type Tracker,
+  waitForTrackerReady,
+  writeNetworkKey,
+} from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Origin } from '@skep/testing/origin.ts'
+import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import type { Torrent, TorrentStatus } from '../api/types.ts'
 import { TAKEOVER_DELAY_MS } from '../plan/torrents/publisher.ts'
 import { AGENTS_TOKEN, InMemoryCluster } from './in-memory-api.case.ts'
@@ -35,6 +43,7 @@ const cluster = new InMemoryCluster()
 const agents = new Map<string, RunningAgent>()
 let origin: Origin
 let tracker: Tracker
+let trackerControl: { endpoint: string; token: string }
 
 const pathOn = (node: string, ...below: string[]): string => join(folder, node, 'datasets/ml', ...below)
 
@@ -43,7 +52,8 @@ async function startNode(node: string, labels: Record<string, string> = {}): Pro
     'dataset-dir': join(folder, node, 'datasets'),
     'control-token-file': join(folder, 'token'),
     'internal-origins': '127.0.0.1/32',
-    tracker: `udp://127.0.0.1:${tracker.udpPort}/announce`,
+    // Over HTTP, the tracker asks a rejected client to wait for an hour.
+    tracker: `http://127.0.0.1:${tracker.httpPort}/announce`,
     utp: 'off',
   }
   const agent = await startAgent({ home: join(folder, node), flags })
@@ -93,13 +103,21 @@ const downloadedBytesOn = async (node: string, infoHash: string): Promise<number
 before(async () => {
   writeFileSync(join(folder, 'token'), AGENTS_TOKEN)
   origin = await Origin.start()
+  const [controlPort, keyFile] = [await freePort(), join(folder, 'network.key')]
+  trackerControl = { endpoint: `127.0.0.1:${controlPort}`, token: writeNetworkKey(keyFile) }
   tracker = startTracker({
     dataDir: join(folder, 'tracker'),
     log: join(folder, 'tracker.log'),
     hosts: ['127.0.0.1'],
     udpPort: await freePort(),
     httpPort: await freePort(),
-    extraFlags: ['--memory=16MiB', '--udp-workers=1', '--health-port=0'],
+    extraFlags: [
+      '--memory=16MiB',
+      '--udp-workers=1',
+      '--health-port=0',
+      `--control-port=${controlPort}`,
+      `--network-key-file=${keyFile}`,
+    ],
   })
   await waitForTrackerReady(tracker)
   await Promise.all([startNode('a', { pool: 'gpu' }), startNode('b', { pool: 'gpu' }), startNode('c')])
@@ -214,6 +232,32 @@ test('neither the tracker nor an agent serves a dataset to someone who knows its
   await deleteTorrent('secret')
 })
 
+test('agents announce again soon after an allow list has rejected a new version', async (t) => {
+  const setAccess = (operation: string, entries: string[] = []) =>
+    callControl(trackerControl.endpoint, trackerControl.token, 'ChangeAccess', {
+      list: 'ACCESS_LIST_ALLOW',
+      operation,
+      entries,
+    })
+  await setAccess('ACCESS_OPERATION_REPLACE', [randomBytes(20).toString('base64')])
+  t.after(() => setAccess('ACCESS_OPERATION_OFF'))
+  cluster.putTorrent('listed', { source: { urls: [origin.serve('/listed', randomBytes(1000))] } })
+  const { infoHash } = await waitForReason('listed', 'Downloading')
+  for (const { client } of agents.values())
+    await until('the rejection', TIMEOUT_MS, async () => {
+      await cluster.reconcile()
+      const shown = await client
+        .request({ command: 'show', torrent: infoHash!, parts: ['trackers'] })
+        .catch(() => null)
+      return shown?.trackers?.[0]?.state === 'failing'
+    })
+  await setAccess('ACCESS_OPERATION_REPLACE', [
+    datasetSwarmId(createHmac, AGENTS_TOKEN, infoHash!).toBase64(),
+  ])
+  await waitForReason('listed', 'Distributed')
+  await deleteTorrent('listed')
+})
+
 test('a failed fetch is a condition and an event, and leaves nothing in view', async () => {
   const url = origin.serve('/file', randomBytes(1000))
   origin.intercept = ({ url: path }, response) =>
@@ -311,6 +355,14 @@ test('a node repairs damaged files, and one that missed a deletion catches up', 
   for (const node of ['a', 'b'])
     writeFileSync(pathOn(node, 'private/current/private'), 'damaged', { flag: 'r+' })
   await reconcileUntil('the files are repaired', () => isIntact('a') && isIntact('b'))
+  // A version that is removed by hand comes back.
+  const [{ client }, torrents] = [agents.get('b')!, [cluster.getTorrent('private')!.status!.infoHash!]]
+  await client.request({ command: 'remove', torrents, data: false })
+  await until('the version is seeded again', TIMEOUT_MS, async () => {
+    await cluster.reconcile()
+    return (await client.list()).torrents[0]?.state === 'seeding'
+  })
+  assert.ok(isIntact('b'))
   await killNode('c')
   await deleteTorrent('private')
   assert.ok(isIntact('c'))

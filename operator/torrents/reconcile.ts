@@ -1,9 +1,11 @@
 // Reconciles all Torrents together, so that each agent is polled once: observe, plan, store the status, then
 // send the commands. The decisions are in plan/torrents (docs/decisions/0041-datasets.md).
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatasetSource } from '@skep/wire/agent/datasets.ts'
 import type { KubeObject } from '../api/clients.ts'
 import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
+import { agentsTokenSecretName } from '../api/names.ts'
 import type { Torrent } from '../api/types.ts'
 import { writeStatusIfChanged } from '../controller/status.ts'
 import {
@@ -16,11 +18,13 @@ import {
 import type { AgentView } from '../plan/torrents/publisher.ts'
 import { originFilesOf } from '../plan/torrents/source.ts'
 import type { AgentClient } from './agent-client.ts'
-import { type Agent, type AgentGroup, observeAgents, type TorrentsApi } from './agents.ts'
+import { type Agent, type AgentGroup, keyOfGroup, observeAgents, type TorrentsApi } from './agents.ts'
 
 const FINALIZER = 'skep.dev/torrent'
 const BUSY_POLL_INTERVAL_MS = 1000
 const IDLE_POLL_INTERVAL_MS = 5000
+/** How long a reconcile waits for a group of agents. */
+const GROUP_WAIT_MS = 1000
 /** Limits the copies of a .torrent file that are in flight at once. */
 const MAX_CONCURRENT_COMMANDS = 32
 
@@ -33,29 +37,64 @@ export type TorrentsContext = {
   /** The namespaces that the operator watches. Empty means all. */
   readonly watchedNamespaces: readonly string[]
   readonly clientsByPodUid: Map<string, AgentClient>
+  /** The groups of agents whose reconcile is still running. */
+  readonly runningGroupKeys: Set<string>
+  /** The last reported error about each token Secret. */
+  readonly tokenErrorsBySecret: Map<string, string>
   nowMs(): number
-  /** Reports an error that concerns one Torrent. The others are still reconciled. */
-  onError(torrent: string, error: unknown): void
+  /** Reports an error that concerns one `KIND/NAMESPACE/NAME`. The other resources are still reconciled. */
+  onError(resource: string, error: unknown): void
 }
 
-/** Returns the delay until the next reconcile, or null if there are no agents and no Torrents. */
+/**
+ * Returns the delay until the next reconcile, or null if there are no agents and no Torrents. Anyone who can
+ * create a pod can pose as an agent and respond slowly. So each group of agents is reconciled separately, and
+ * a slow one continues in the background.
+ */
 export async function reconcileTorrents(context: TorrentsContext): Promise<number | null> {
-  const { api } = context
-  const groups = await observeAgents(api, context.clientsByPodUid, context.identity, context.nowMs())
+  const { api, runningGroupKeys } = context
+  const skipped = new Set(runningGroupKeys)
+  const groups = await observeAgents(api, context.clientsByPodUid, context.identity, context.nowMs(), skipped)
+  reportNewTokenErrors(context, groups)
   const torrents = api.listCached('Torrent', null) as unknown as readonly Torrent[]
+  if (groups.length === 0 && torrents.length === 0) return null
+  const existing = new Set(torrents.map(datasetNameOf))
+  const torrentsByGroup = Map.groupBy(torrents, (torrent) => {
+    const group = findAgentGroup(context, torrent, groups)
+    return 'agents' in group ? group : null
+  })
   let isBusy = groups.some(({ agents }) =>
     agents.some((one) => one.isStarting && one.unavailableReason !== null),
   )
-  for (const torrent of torrents)
-    try {
-      if (await reconcileTorrent(context, torrent, groups)) isBusy = true
-    } catch (error) {
-      context.onError(datasetNameOf(torrent), error)
-      isBusy = true
-    }
-  await removeOrphans(context, groups, new Set(torrents.map(datasetNameOf)))
-  if (groups.length === 0 && torrents.length === 0) return null
-  return isBusy ? BUSY_POLL_INTERVAL_MS : IDLE_POLL_INTERVAL_MS
+  const reconcileGroup = async (group: AgentGroup | null): Promise<void> => {
+    const key = group === null ? '' : keyOfGroup(group)
+    if (skipped.has(key)) return
+    runningGroupKeys.add(key)
+    for (const torrent of torrentsByGroup.get(group) ?? [])
+      try {
+        if (await reconcileTorrent(context, torrent, groups)) isBusy = true
+      } catch (error) {
+        context.onError(`Torrent/${datasetNameOf(torrent)}`, error)
+        isBusy = true
+      }
+    await removeOrphans(context, group?.agents ?? [], existing)
+    runningGroupKeys.delete(key)
+  }
+  const allGroups = Promise.all([null, ...groups].map(reconcileGroup))
+  await Promise.race([allGroups, sleep(GROUP_WAIT_MS, null, { ref: false })])
+  return isBusy || skipped.size + runningGroupKeys.size > 0 ? BUSY_POLL_INTERVAL_MS : IDLE_POLL_INTERVAL_MS
+}
+
+/** Without its Secret an agent cannot start, and if there is no Torrent, no status would say why. */
+function reportNewTokenErrors(context: TorrentsContext, groups: readonly AgentGroup[]): void {
+  const previous = new Map(context.tokenErrorsBySecret)
+  context.tokenErrorsBySecret.clear()
+  for (const { namespace, cluster, tokenError } of groups) {
+    if (tokenError === undefined) continue
+    const secret = `Secret/${namespace}/${agentsTokenSecretName(cluster)}`
+    context.tokenErrorsBySecret.set(secret, tokenError.message)
+    if (previous.get(secret) !== tokenError.message) context.onError(secret, tokenError)
+  }
 }
 
 /** Returns true if the Torrent should be reconciled again soon. */
@@ -263,11 +302,11 @@ async function exportTorrent(agents: readonly Agent[], infoHash: string): Promis
 /** Removes the datasets whose Torrent was deleted while their agent was unavailable. */
 async function removeOrphans(
   context: TorrentsContext,
-  groups: readonly AgentGroup[],
+  agents: readonly Agent[],
   existing: ReadonlySet<string>,
 ): Promise<void> {
   const { api, watchedNamespaces } = context
-  for (const { client, datasets } of groups.flatMap(({ agents }) => agents))
+  for (const { client, datasets } of agents)
     for (const { name, state, retainFiles } of datasets) {
       const [namespace, torrent] = name.split('/') as [string, string]
       const isWatched = watchedNamespaces.length === 0 || watchedNamespaces.includes(namespace)
@@ -277,7 +316,7 @@ async function removeOrphans(
         if ((await api.getFromServer('Torrent', namespace, torrent)) === null)
           await client.request({ command: 'dataset-remove', name, retainFiles })
       } catch (error) {
-        context.onError(name, error)
+        context.onError(`Torrent/${name}`, error)
       }
     }
 }

@@ -12,6 +12,8 @@ import {
 } from './control-fields.ts'
 
 export const MAX_FILES_PER_DATASET_SOURCE = 1000
+/** The limit per agent. */
+export const MAX_DATASETS = 1000
 export const MAX_KEPT_VERSIONS = 10
 const MAX_CLUSTER_PEERS = 20_000
 
