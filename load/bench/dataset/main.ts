@@ -18,6 +18,7 @@ import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Origin } from '@skep/testing/origin.ts'
 import { formatCount } from '@skep/wire/format.ts'
+import type { TorrentStatus } from '../../../operator/api/types.ts'
 import { AGENTS_TOKEN, InMemoryCluster } from '../../../operator/torrents/in-memory-api.case.ts'
 import { median } from '../../stats/statistics.ts'
 import { formatTable } from '../../stats/table.ts'
@@ -26,8 +27,20 @@ import { type Host, Internet } from '../wan/internet.ts'
 
 const AGENT_COUNT = 16
 const CONTROL_PORT = 5550
-const SCENES = ['no-fault', 'leader-killed', 'peer-killed'] as const
+const SCENES = ['no-fault', 'leader-killed', 'peer-killed', 'two-seeders', 'seeder-killed'] as const
 type Scene = (typeof SCENES)[number]
+/**
+ * In the other scenes all nodes finish together, so there is no second complete seeder to kill. In these, two
+ * agents get the file before the others are selected.
+ */
+const TWO_SEEDER_SCENES: readonly Scene[] = ['two-seeders', 'seeder-killed']
+const FIRST_SEEDER_LABELS = { seeder: 'first' }
+/** The index of the agent that a scene kills, and the Torrent's progress at that moment. */
+const KILL_BY_SCENE: Partial<Record<Scene, { agent: number; percent: number }>> = {
+  'peer-killed': { agent: AGENT_COUNT - 1, percent: 50 },
+  // The publisher dies when the 14 downloaders have a fifth of the file.
+  'seeder-killed': { agent: 0, percent: 30 },
+}
 type Options = { megabytes: number; megabits: number; runs: number; only?: Scene[]; http: boolean }
 
 type Agent = { readonly host: Host; readonly command: readonly string[]; program: Program }
@@ -38,7 +51,9 @@ type Setup = {
   readonly origin: Origin
   readonly content: Buffer
 }
-/** Times are in seconds since the Torrent was created. */
+/**
+ * Times are in seconds since the Torrent was created. With two seeders, `firstCopy` is when both are ready.
+ */
 type Result = { readonly firstCopy: number; readonly lastCopy: number; readonly originCopies: number }
 
 const startAgent = ({ host, command }: Omit<Agent, 'program'>): Program =>
@@ -72,29 +87,42 @@ async function distribute(setup: Setup, scene: Scene, name: string): Promise<Res
   const { cluster, replicas, agents, origin, content } = setup
   await replicas.waitUntilServing()
   const leader = (await replicas.leader())!
-  const victim = scene === 'peer-killed' ? agents.at(-1)! : null
+  const kill = KILL_BY_SCENE[scene]
+  const victim = kill === undefined ? null : agents[kill.agent]!
   const survivors = agents.filter((agent) => agent !== victim)
   const [startMs, sentBefore] = [performance.now(), origin.sentBytes]
   const elapsed = (): number => (performance.now() - startMs) / 1000
-  cluster.putTorrent(name, { source: { urls: [origin.serve('/model.bin', content)] } })
+  const source = { urls: [origin.serve('/model.bin', content)] }
+  const reconcileUntilReady = async (nodes: number, onStatus?: (status: TorrentStatus) => Promise<void>) => {
+    for (;;) {
+      const delayMs = await cluster.reconcile()
+      const status = cluster.getTorrent(name)!.status!
+      if (status.readyNodes! >= nodes) return
+      await onStatus?.(status)
+      if (elapsed() > 600) throw new Error(`not distributed within 600 s: ${JSON.stringify(status)}`)
+      await sleep(delayMs!)
+    }
+  }
+  const hasTwoSeeders = TWO_SEEDER_SCENES.includes(scene)
+  if (hasTwoSeeders) {
+    cluster.putTorrent(name, { source, nodeSelector: FIRST_SEEDER_LABELS })
+    await reconcileUntilReady(2)
+  }
+  cluster.putTorrent(name, { source })
   // The first copy is in when the origin's last byte has arrived, so hashing and polling count as
   // distribution.
-  const firstCopy = until('the first copy', 600_000, () => hasFetched(agents, name, content.length), 20).then(
-    elapsed,
-  )
-  let isKilled = scene === 'no-fault'
-  for (let status = cluster.getTorrent(name)!.status; (status?.readyNodes ?? 0) < survivors.length; ) {
-    const delayMs = await cluster.reconcile()
-    status = cluster.getTorrent(name)!.status!
-    // The leader dies as the agents begin to announce, and the peer when it has half of the pieces.
-    if (!isKilled && (victim === null ? status.infoHash : Number.parseInt(status.progress!, 10) >= 50)) {
-      isKilled = true
-      if (victim === null) await replicas.kill(leader)
-      else victim.program.kill('SIGKILL')
-    }
-    if (elapsed() > 600) throw new Error(`not distributed within 600 s: ${JSON.stringify(status)}`)
-    if (status.readyNodes! < survivors.length) await sleep(delayMs!)
-  }
+  const isCopyIn = (): boolean => hasTwoSeeders || hasFetched(agents, name, content.length)
+  const firstCopy = until('the first copy', 600_000, isCopyIn, 20).then(elapsed)
+  let isKillPending = scene.endsWith('-killed')
+  await reconcileUntilReady(survivors.length, async ({ infoHash, progress }) => {
+    // The leader dies as the agents begin to announce.
+    const isDue = kill === undefined ? infoHash !== undefined : Number.parseInt(progress!, 10) >= kill.percent
+    if (!isKillPending || !isDue) return
+    isKillPending = false
+    if (victim === null) await replicas.kill(leader)
+    else victim.program.kill('SIGKILL')
+  })
+  if (isKillPending) throw new Error('the distribution ended before the fault')
   const result = {
     lastCopy: elapsed(),
     firstCopy: await firstCopy,
@@ -144,14 +172,17 @@ function report(options: Options, results: Map<Scene, Result[]>, httpSeconds: nu
   const rows = [...results].map(([scene, runs]) => {
     const [spread, total] = [median(spreadOf(runs)), median(runs.map(({ lastCopy }) => lastCopy))]
     const copies = Math.max(...runs.map(({ originCopies }) => originCopies))
-    const change = spread / median(spreadOf(results.get('no-fault'))) - 1
+    const hasTwoSeeders = TWO_SEEDER_SCENES.includes(scene)
+    const baseline = hasTwoSeeders ? 'two-seeders' : 'no-fault'
+    const change = spread / median(spreadOf(results.get(baseline))) - 1
     const isMet =
       copies <= 1.05 &&
       (scene === 'no-fault'
         ? spread <= 1.5 * idealSeconds && httpSeconds >= 5 * total
         : Math.abs(change) <= 0.2)
-    const figures = [copies, total - spread, spread, spread / idealSeconds, 100 * change, httpSeconds / total]
-    return [scene, ...figures.map((value) => value.toFixed(2)), isMet ? 'yes' : 'NO']
+    const figures = [copies, total - spread, spread, spread / idealSeconds, 100 * change]
+    const sooner = hasTwoSeeders ? '' : (httpSeconds / total).toFixed(2)
+    return [scene, ...figures.map((value) => value.toFixed(2)), sooner, isMet ? 'yes' : 'NO']
   })
   const head = [
     'scene',
@@ -202,7 +233,8 @@ async function run(suite: Suite, options: Options): Promise<void> {
   replicas.bootstrap(trackers.length)
   const agents = nodes.map((host) => addAgent(host, trackers, origin))
   const cluster = new InMemoryCluster()
-  for (const [i, { address }] of nodes.entries()) cluster.putAgent(`node-${10 + i}`, address, CONTROL_PORT)
+  for (const [i, { address }] of nodes.entries())
+    cluster.putAgent(`node-${10 + i}`, address, CONTROL_PORT, i < 2 ? FIRST_SEEDER_LABELS : {})
   await operatorHost!.inside(() => Promise.all(agents.map(waitForAgent)))
   // An unmeasured small file lets the agents load their code and start their hashing threads.
   const warmUp = { cluster, replicas, agents, origin, content: randomBytes(200_000) }
