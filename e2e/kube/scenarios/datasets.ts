@@ -1,22 +1,16 @@
-// Scenarios for the Torrent resource. They apply the manifests of docs/kubernetes/datasets.md, with the
-// origin, image and host directory of the test cluster.
+// Scenarios for the Torrent resource. Each installs its own release. They apply the manifests of
+// docs/kubernetes/datasets.md, with the origin, image and host directory of the test cluster.
 
 import assert from 'node:assert/strict'
 import { createHash, hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TorrentStatus } from '@skep/operator/api/types.ts'
-import {
-  NAMESPACE,
-  RELEASE_NAME,
-  type Scenario,
-  type ScenarioContext,
-  scaledTimeout,
-  waitFor,
-} from './context.ts'
+import { type Scenario, type ScenarioContext, scaledTimeout, waitFor } from './context.ts'
+import { deleteNamespaces, Release } from './helm.ts'
 import { CHART_PATH } from './lifecycle.ts'
-import { runHelm } from './upgrade.ts'
 
+const NAMESPACE = 'skep-datasets'
 /** The nodes of the test cluster share all directories except /run. */
 const HOST_PATH = '/run/skep'
 const ORIGIN_HOST = `origin.${NAMESPACE}.svc:8080`
@@ -41,17 +35,16 @@ http.createServer(({ url, headers }, response) => {
   response.end(crypto.createHash('shake256', { outputLength }).update(url).digest())
 }).listen(8080)`
 
-const MODEL_DIGEST = hash(
-  'sha256',
-  createHash('shake256', { outputLength: MODEL_BYTES }).update('/model.safetensors').digest(),
-)
+/** Returns the SHA-256 digest of what the origin serves at a path. */
+const digestOf = (path: string, outputLength: number): string =>
+  hash('sha256', createHash('shake256', { outputLength }).update(path).digest())
 
-async function kubectl(context: ScenarioContext, command: string, input = ''): Promise<string> {
-  const args = ['-n', NAMESPACE, ...command.split(' ')]
-  const done = await context.target.kubectl(args, { input, timeoutMs: scaledTimeout(180_000) })
-  if (done.code !== 0) throw new Error(`kubectl ${command}: ${done.err.trim()}`)
-  return done.out.trim()
-}
+const MODEL_DIGEST = digestOf('/model.safetensors', MODEL_BYTES)
+
+const releaseOf = (context: ScenarioContext): Release => new Release(context, 4, NAMESPACE)
+
+const kubectl = async (context: ScenarioContext, command: string, input = ''): Promise<string> =>
+  (await releaseOf(context).kubectl(command.split(' '), input)).trim()
 
 const imageOf = ({ target: { images } }: ScenarioContext): string => `${images.repository}:${images.tag}`
 
@@ -64,16 +57,6 @@ function documentedManifest(context: ScenarioContext, kind: string): string {
     .replaceAll('REGISTRY/skep:VERSION', imageOf(context))
     .replace('/var/lib/skep/datasets/skep', `${HOST_PATH}/datasets/${NAMESPACE}`)
 }
-
-const setChartValues = (context: ScenarioContext, ...values: string[]): Promise<void> =>
-  runHelm(
-    context,
-    'upgrade',
-    RELEASE_NAME,
-    CHART_PATH,
-    '--reuse-values',
-    ...values.flatMap((one) => ['--set', one]),
-  )
 
 async function startOrigin(context: ScenarioContext): Promise<void> {
   const metadata = { name: 'origin', labels: { app: 'origin' } }
@@ -123,7 +106,7 @@ const startReader = (context: ScenarioContext, node: string): Promise<string> =>
     'apply -f -',
     documentedManifest(context, 'Pod')
       .replace('name: reader', `name: reader-${node}\n  labels: {app: reader}`)
-      .replace('spec:', `spec:\n  nodeName: ${node}`),
+      .replace('pool: gpu', `pool: gpu\n    kubernetes.io/hostname: ${node}`),
   )
 
 const waitForReader = (context: ScenarioContext, node: string): Promise<void> =>
@@ -147,55 +130,72 @@ const printTorrents = async (context: ScenarioContext): Promise<void> =>
   context.print((await kubectl(context, 'get torrents -A')).replaceAll(/^/gm, '  '))
 
 async function cleanUp(context: ScenarioContext): Promise<void> {
-  await kubectl(context, 'delete torrents --all -A')
-  await kubectl(context, 'delete pods,services -l app=origin')
-  await kubectl(context, 'delete pods -l app=reader')
-  // Each scenario upgrades the release once, to add the agents.
-  await runHelm(context, 'rollback', RELEASE_NAME)
-  await kubectl(context, 'label nodes --all pool-')
-  await waitFor('the agents have stopped', 90, async () =>
-    (await context.target.api.list('pods', NAMESPACE, 'skep.dev/part=agent')).length > 0
-      ? 'pods remain'
-      : undefined,
-  )
+  for (const namespace of [NAMESPACE, TEAM_NAMESPACE])
+    await kubectl(context, `delete torrents,torrentpolicies --all -n ${namespace}`)
+  await deleteNamespaces(context, [NAMESPACE, TEAM_NAMESPACE])
+  await kubectl(context, `wait --for=delete namespace/${NAMESPACE} --timeout=${scaledTimeout(90)}s`)
+}
+
+/** Powers node3 off and deletes it from the cluster while `run` runs. It then registers as a new node. */
+async function withoutThirdNode<T>(context: ScenarioContext, run: () => Promise<T>): Promise<T> {
+  const { lab } = context.target
+  await lab!.changeNodeState('kill', 'node3')
+  try {
+    await kubectl(context, 'delete node node3')
+    await kubectl(context, 'delete pods -n kube-system --force --field-selector spec.nodeName=node3')
+    return await run()
+  } finally {
+    await lab!.changeNodeState('start', 'node3')
+    await kubectl(context, `wait --for=create node/node3 --timeout=${scaledTimeout(60)}s`)
+  }
+}
+
+/** Follows the page from the installation to a pod that reads the files on each of two nodes. */
+async function distributeFirstVersion(context: ScenarioContext): Promise<TorrentStatus> {
+  await kubectl(context, 'label nodes node1 node2 pool=gpu --overwrite')
+  const release = releaseOf(context)
+  await release.install({ 'agents.hostPath': HOST_PATH, 'agents.internalOrigins[0]': ORIGIN_HOST })
+  await kubectl(context, `label namespace ${NAMESPACE} pod-security.kubernetes.io/enforce=privileged`)
+  await startOrigin(context)
+  await release.upgrade('agents.mode=DaemonSet', [])
+  await waitUntilReady(context, 'pod/origin')
+  // This reader starts before the files exist, so it has to wait for them.
+  await startReader(context, 'node1')
+  await kubectl(context, 'apply -f -', documentedManifest(context, 'Torrent'))
+  await waitUntilReady(context, 'torrent/model')
+  await printTorrents(context)
+  await startReader(context, 'node2')
+  for (const node of ['node1', 'node2']) await waitForReader(context, node)
+  return await statusOf(context, 'model')
 }
 
 export const datasetScenario: Scenario = {
   name: 'dataset',
   what: 'the documented Torrent reaches every node, a new node and a new version, and is deleted',
   inDefaultTier: false,
+  installsOwnCluster: true,
   needsTestCluster: true,
-  minutes: 6,
+  minutes: 8,
   async run(context) {
-    await kubectl(context, 'label nodes node1 node2 pool=gpu --overwrite')
-    await startOrigin(context)
-    const values = [
-      `agents.hostPath=${HOST_PATH}`,
-      `agents.internalOrigins={${ORIGIN_HOST}}`,
-      'agents.nodeSelector.pool=gpu',
-    ]
-    await setChartValues(context, 'agents.mode=DaemonSet', ...values)
-    await waitUntilReady(context, 'pod/origin')
-    const manifest = documentedManifest(context, 'Torrent')
-    await kubectl(context, 'apply -f -', manifest)
-    await waitUntilReady(context, 'torrent/model')
-    await printTorrents(context)
-    const first = await statusOf(context, 'model')
+    const first = await withoutThirdNode(context, () => distributeFirstVersion(context))
     assert.partialDeepStrictEqual(first, { readyNodes: 2, originBytes: MODEL_BYTES + CONFIG_BYTES })
 
-    context.print('  node3 joins the pool, and gets its agent')
+    context.print('  node3 joins the cluster')
     await kubectl(context, 'label nodes node3 pool=gpu')
-    await Promise.all(['node1', 'node2'].map((node) => startReader(context, node)))
     await waitForStatus(context, 'model', NAMESPACE, ({ readyNodes }) => readyNodes === 3)
     await startReader(context, 'node3')
+    await waitForReader(context, 'node3')
 
     context.print('  config.json changes')
-    await kubectl(context, 'apply -f -', manifest.replace('/config.json', '/v2/config.json'))
+    const manifest = documentedManifest(context, 'Torrent').replace('/config.json', '/v2/config.json')
+    await kubectl(context, 'apply -f -', manifest)
     await waitUntilReady(context, 'torrent/model')
     await printTorrents(context)
     const second = await statusOf(context, 'model')
     assert.partialDeepStrictEqual(second, { readyNodes: 3, originBytes: CONFIG_BYTES })
-    for (const node of ['node1', 'node2', 'node3']) await waitForReader(context, node)
+    const digests = `fs.globSync('/data/datasets/*/model/current/*').sort().map((file)=>crypto.hash('sha256',fs.readFileSync(file))).join()`
+    const expected = [digestOf('/v2/config.json', CONFIG_BYTES), MODEL_DIGEST].join()
+    assert.deepEqual(await evaluateInAgents(context, digests), [expected, expected, expected])
     assert.deepEqual((await kubectl(context, 'logs origin')).split('\n'), [
       '/model.safetensors',
       '/config.json',
@@ -209,19 +209,36 @@ export const datasetScenario: Scenario = {
     assert.deepEqual(await evaluateInAgents(context, list), ['', '', ''])
     context.print('  the origin sent each file once, and the deletion removed both versions from all nodes')
   },
-  end: cleanUp,
+  async end(context) {
+    await kubectl(context, 'label nodes --all pool-')
+    await cleanUp(context)
+  },
+}
+
+/** Installs two agents in a StatefulSet, and a tracker whose Allow list names only an unrelated torrent. */
+async function installAgentsWithAllowList(context: ScenarioContext): Promise<void> {
+  await releaseOf(context).install({
+    'agents.replicas': '2',
+    'agents.internalOrigins[0]': ORIGIN_HOST,
+    'agents.storage.size': '256Mi',
+    'agents.storage.retention': 'Delete',
+  })
+  const spec = { clusterName: 'skep', list: 'Allow', infoHashes: ['a'.repeat(40)] }
+  const policy = { apiVersion: 'skep.dev/v1alpha1', kind: 'TorrentPolicy', metadata: { name: 'allow' }, spec }
+  await kubectl(context, 'apply -f -', JSON.stringify(policy))
+  await waitUntilReady(context, 'torrentpolicy/allow')
 }
 
 export const datasetFaultsScenario: Scenario = {
   name: 'dataset-faults',
-  what: 'Torrents of another namespace on agents in a StatefulSet: credentials, a lost publisher and bad sources',
+  what: 'Torrents of another namespace on agents in a StatefulSet: credentials, an Allow list, a lost publisher and bad sources',
   inDefaultTier: false,
+  installsOwnCluster: true,
   minutes: 8,
   async run(context) {
     const { api } = context.target
+    await installAgentsWithAllowList(context)
     await startOrigin(context)
-    const storage = ['agents.storage.size=256Mi', 'agents.storage.retention=Delete']
-    await setChartValues(context, 'agents.replicas=2', `agents.internalOrigins={${ORIGIN_HOST}}`, ...storage)
     await kubectl(context, `create namespace ${TEAM_NAMESPACE}`)
     await kubectl(context, `create secret generic origin -n ${TEAM_NAMESPACE} --from-literal=token=sesame`)
     await waitUntilReady(context, 'pod/origin')
@@ -270,8 +287,5 @@ export const datasetFaultsScenario: Scenario = {
     const listed = await kubectl(context, `exec ${publisher!.name} -- node skep.ts agent list`)
     assert.match(listed, /skep-e2e-team\.private/)
   },
-  async end(context) {
-    await cleanUp(context)
-    await kubectl(context, `delete namespace ${TEAM_NAMESPACE} --ignore-not-found --wait=false`)
-  },
+  end: cleanUp,
 }
