@@ -5,11 +5,13 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Report } from './clients/external-load.ts'
 import type { Target } from './cluster/target.ts'
-import { NAMESPACE } from './scenarios/context.ts'
 
 const COMMAND_TIMEOUT_MS = 20_000
 
-/** Writes the diagnostics into `folder` and returns its path. */
+/**
+ * Writes the diagnostics into `folder` and returns its path. Only the scenarios' own pods have their logs
+ * saved.
+ */
 export async function writeDiagnostics(
   target: Target,
   folder: string,
@@ -21,25 +23,29 @@ export async function writeDiagnostics(
   write('why.txt', `${reason}\n`)
   if (report !== undefined) write('users.json', JSON.stringify(report, null, 2))
   const capture = async (name: string, ...args: string[]): Promise<void> => {
-    const done = await target.kubectl(['-n', NAMESPACE, ...args], { timeoutMs: COMMAND_TIMEOUT_MS })
+    const done = await target.kubectl(args, { timeoutMs: COMMAND_TIMEOUT_MS })
     write(name, done.code === 0 ? done.out : `${done.out}\n${done.err}`)
   }
-  await capture('overview.txt', 'get', 'nodes,tc,sts,pods,pvc,svc,endpointslices,pdb,jobs', '-o', 'wide')
-  await capture('trackerclusters.yaml', 'get', 'tc', '-o', 'yaml')
-  await capture('events.txt', 'get', 'events', '--sort-by=.lastTimestamp')
-  await capture('objects.yaml', 'get', 'sts,pods,svc,configmaps,endpointslices,leases', '-o', 'yaml')
-  await capture('describe.txt', 'describe', 'pods,pvc')
-  const pods = await target.api.list('pods', NAMESPACE).catch(() => [])
-  for (const { metadata } of pods) {
-    await capture(`log-${metadata.name}.txt`, 'logs', metadata.name, '--all-containers', '--tail=2000')
-    await capture(
-      `log-${metadata.name}-before.txt`,
-      'logs',
-      metadata.name,
-      '--all-containers',
-      '--previous',
-      '--tail=500',
-    )
+  await capture(
+    'overview.txt',
+    'get',
+    'nodes,tc,sts,pods,pvc,svc,endpointslices,pdb,jobs',
+    '-A',
+    '-o',
+    'wide',
+  )
+  await capture('resources.yaml', 'get', 'tc,torrents,torrentpolicies,trackerbackups', '-A', '-o', 'yaml')
+  await capture('events.txt', 'get', 'events', '-A', '--sort-by=.lastTimestamp')
+  await capture('objects.yaml', 'get', 'sts,pods,svc,configmaps,endpointslices,leases', '-A', '-o', 'yaml')
+  await capture('describe.txt', 'describe', 'pods,pvc', '-A')
+  const pods = await target.api.list('pods', '').catch(() => [])
+  for (const {
+    metadata: { namespace = '', name },
+  } of pods) {
+    if (!namespace.startsWith('skep-')) continue
+    const logs = ['logs', '-n', namespace, name, '--all-containers']
+    await capture(`log-${namespace}-${name}.txt`, ...logs, '--tail=2000')
+    await capture(`log-${namespace}-${name}-before.txt`, ...logs, '--previous', '--tail=500')
   }
   return folder
 }
