@@ -183,7 +183,7 @@ export async function awaitRolloutCommand(args: string[]): Promise<number> {
 /** Returns why the cluster has not reached the spec with the hash `releaseSpec`, or '' if it has. */
 export function whyRolloutIsPending(cluster: TrackerCluster | null, releaseSpec: string): string {
   if (cluster?.metadata.annotations?.[RELEASE_SPEC_ANNOTATION] !== releaseSpec)
-    return 'waiting for Helm to apply the TrackerCluster'
+    return 'waiting for Helm to apply the TrackerCluster; after a failed upgrade, Helm 3 needs helm rollback'
   const reconciling = cluster.status?.conditions?.find((c) => c.type === 'Reconciling')
   if (reconciling?.observedGeneration !== cluster.metadata.generation) return 'waiting for the operator'
   return reconciling.status === 'False' ? '' : reconciling.message

@@ -181,7 +181,9 @@ async function upgradeToBadTag(release: Release): Promise<void> {
     release.upgrade('cluster.image.tag=mistyped', ['--wait', '--timeout', '30s']),
     /deadline exceeded|timed out/,
   )
-  await release.upgrade(`cluster.image.tag=${release.context.target.images.tag}`)
+  // An upgrade with Helm 3 would leave the bad tag in place (findings/helm3-failed-upgrade-stays.sh).
+  if (release.major === 3) await release.helm('rollback', RELEASE_NAME, ...waitFlags())
+  else await release.upgrade(`cluster.image.tag=${release.context.target.images.tag}`)
   assert.equal(await release.unhealthyReason(2), undefined)
 }
 
