@@ -64,6 +64,8 @@ jobs:
           node-version: 26
       - run: docker build --build-arg "REVISION=$GITHUB_SHA" --tag localhost/skep:dev .
       - name: Start the image
+        env:
+          SKEP_DATA_DIR: /data
         run: >-
           node e2e/release/smoke.ts docker run --rm --network host --read-only --volume skep-data:/data
           --env SKEP_AGENT_PORT_MAPPING --env SKEP_AGENT_DHT --env SKEP_AGENT_DOWNLOAD_DIR=/data/files

@@ -51,7 +51,7 @@ try {
   await loadPage(AGENT)
   assert.match(await fetchText(`${TRACKER}/metrics`), /^skep_/m)
   assert.match(skep('ctl', 'status'), /leader/)
-  skep('agent', 'list')
+  skep('agent', 'list', '--data-dir', `${process.env.SKEP_DATA_DIR ?? 'skep-data'}/agent`)
 } finally {
   // Signal the process group, as Ctrl-C does.
   if (isWindows) server.kill()
