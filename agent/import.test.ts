@@ -21,6 +21,7 @@ import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './runnin
 const PIECE_BYTES = 16_384
 const DATA = Buffer.alloc(2 * PIECE_BYTES, 'data')
 const HALF_WRITTEN = Buffer.from(DATA).fill('x', PIECE_BYTES + 100)
+const USER_DATA = Buffer.alloc(PIECE_BYTES + 4096, 'mine')
 const PIECE_HASH = createHash('sha1').update(DATA.subarray(0, PIECE_BYTES)).digest()
 const INFO = {
   name: 'a',
@@ -88,6 +89,64 @@ test('a download finishes in the incomplete directory, and then gets its final p
     (await importTorrent({ ...FIRST_PIECE_ONLY, searchFolders: [folder, incomplete] })).infoHash,
   )
   assert.deepEqual([readFileSync(join(folder, 'a')), readdirSync(incomplete)], [DATA, []])
+})
+
+test("a download continues in the file with the suffix, not in the user's file of that name", async (t) => {
+  const { folder, importTorrent, connectSeeder, removeData } = await setUp(t)
+  writeFileSync(join(folder, 'a'), USER_DATA)
+  writeFileSync(join(folder, 'a.part'), HALF_WRITTEN)
+  const { infoHash } = await importTorrent(FIRST_PIECE_ONLY)
+  await connectSeeder(infoHash)
+  await removeData(infoHash)
+  assert.deepEqual(readdirSync(folder), ['a'])
+  assert.ok(readFileSync(join(folder, 'a')).equals(USER_DATA))
+})
+
+test("a download continues in the incomplete directory, not in the user's file at the destination", async (t) => {
+  const { folder, importTorrent, connectSeeder, removeData } = await setUp(t)
+  const incomplete = join(folder, 'incomplete')
+  mkdirSync(incomplete)
+  writeFileSync(join(folder, 'a'), USER_DATA)
+  writeFileSync(join(incomplete, 'a.part'), HALF_WRITTEN)
+  const { infoHash } = await importTorrent({ ...FIRST_PIECE_ONLY, searchFolders: [folder, incomplete] })
+  await connectSeeder(infoHash)
+  await removeData(infoHash)
+  assert.deepEqual([readdirSync(folder), readdirSync(incomplete)], [['a', 'incomplete'], []])
+  assert.ok(readFileSync(join(folder, 'a')).equals(USER_DATA))
+})
+
+test("remove --data keeps the user's own file at the path of a skipped file", async (t) => {
+  const { folder, importTorrent, removeData } = await setUp(t)
+  const files = [
+    { path: ['wanted'], length: 100 },
+    { path: ['skipped'], length: DATA.length - 100 },
+  ]
+  const { length: _, ...info } = { ...INFO, files }
+  mkdirSync(join(folder, 'a'))
+  writeFileSync(join(folder, 'a/wanted'), DATA.subarray(0, 100))
+  writeFileSync(join(folder, 'a/skipped'), USER_DATA)
+  const { infoHash } = await importTorrent({
+    source: { kind: 'torrent', torrent: encode({ info }).toBase64() },
+    files: [
+      { path: null, priority: 'normal' },
+      { path: null, priority: 'skip' },
+    ],
+    pieces: FIRST_PIECE_ONLY.pieces,
+    paused: true,
+  })
+  await removeData(infoHash)
+  assert.deepEqual(readdirSync(join(folder, 'a')), ['skipped'])
+})
+
+test('verify does not overwrite an edit that kept the size and the modification time', async (t) => {
+  const { client, folder, importTorrent, connectSeeder } = await setUp(t)
+  writeFileSync(join(folder, 'a'), HALF_WRITTEN)
+  const { infoHash } = await importTorrent()
+  await waitForTorrent(client, isSeeding)
+  await client.request({ command: 'verify', torrents: [infoHash] })
+  await waitForTorrent(client, ({ state }) => state === 'downloading')
+  await connectSeeder(infoHash)
+  assert.ok(readFileSync(join(folder, 'a')).equals(HALF_WRITTEN))
 })
 
 test('a download never writes to a file with a second hard link', async (t) => {

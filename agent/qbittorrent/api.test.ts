@@ -48,6 +48,33 @@ test('needs a session or a token, keeps the Origin check, and rate-limits failed
   assert.equal(await status('app/version', undefined, { cookie }), 403)
 })
 
+test('parallel guesses wait in a bounded queue, and existing sessions keep working', async (t) => {
+  const { send, status, token } = await startApi(t)
+  const cookie = (await send('auth/login', { password: token }, {})).headers.getSetCookie()[0]!
+  const guesses = Array.from({ length: 40 }, async (_, i) =>
+    assert.equal(
+      await (i % 2 === 0
+        ? status('auth/login', { password: String(i) }, {})
+        : status('app/version', undefined, { authorization: `Bearer ${i}` })),
+      429,
+    ),
+  )
+  await Promise.any(guesses)
+  assert.equal(await status('app/version', undefined, { cookie }), 200)
+})
+
+test('temp_path changes the incomplete directory, but only temp_path_enabled turns it on', async (t) => {
+  const { send, json, downloadDir } = await startApi(t)
+  const set = async (preferences: object) => {
+    await send('app/setPreferences', { json: JSON.stringify(preferences) })
+    return (await json('app/preferences')).temp_path
+  }
+  assert.equal(await set({ temp_path: 'a' }), '')
+  assert.equal(await set({ temp_path: 'a', temp_path_enabled: true }), join(downloadDir, 'a'))
+  assert.equal(await set({ temp_path: 'b' }), join(downloadDir, 'b'))
+  assert.equal(await set({ temp_path: 'b', temp_path_enabled: false }), '')
+})
+
 test('sync/maindata sends only what has changed, and everything for an unknown rid', async (t) => {
   const { send, json, client } = await startApi(t)
   await send('torrents/add', { urls: `${magnet('a')}\r\n${magnet('b')}\n${'c'.repeat(40)}`, stopped: 'True' })

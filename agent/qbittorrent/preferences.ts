@@ -95,7 +95,8 @@ export function parsePreferences(
     limit(p.queueing_enabled, p.max_active_downloads, now.queue.maxDownloads) ??
     (p.queueing_enabled ? UNREACHABLE_QUEUE_LIMIT : null)
   const { seedingGoal: goal, alternative } = now
-  const incompleteDir = p.temp_path_enabled === false ? null : p.temp_path || now.incompleteDir
+  const usesTempPath = p.temp_path_enabled ?? now.incompleteDir !== null
+  const incompleteDir = usesTempPath ? p.temp_path || now.incompleteDir : null
   if (p.temp_path_enabled && incompleteDir === null)
     throw new ApiError(400, 'temp_path_enabled needs temp_path')
   const next: Settings = {
@@ -128,11 +129,11 @@ export function parsePreferences(
   }
   const differs = ([key, value]: [string, unknown]) =>
     JSON.stringify(value) !== JSON.stringify(now[key as keyof Settings])
+  const isStored = (key: string): boolean =>
+    key === 'temp_path' ? usesTempPath : Object.hasOwn(WritablePreferences.entries, key)
   const fixed: Record<string, unknown> = { ...preferencesOf(now) }
   return {
     changed: Object.fromEntries(Object.entries(next).filter(differs)),
-    ignored: Object.keys(p).filter(
-      (key) => !Object.hasOwn(WritablePreferences.entries, key) && p[key] !== fixed[key],
-    ),
+    ignored: Object.keys(p).filter((key) => !isStored(key) && p[key] !== fixed[key]),
   }
 }

@@ -3,7 +3,6 @@
 // 403, because that status makes tools log in.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from '@skep/cli/log.ts'
 import { MAX_CONTROL_MESSAGE_BYTES } from '@skep/wire/agent/control-socket.ts'
 import type { AccessControl } from '../api/auth/access.ts'
@@ -14,6 +13,7 @@ import { QBITTORRENT_API_PREFIX } from '../api/server.ts'
 import { Backend, type QbittorrentAgent } from './backend.ts'
 import { type ApiResponse, createEndpoints, type Endpoint, text } from './endpoints.ts'
 import { ApiError, Form } from './form.ts'
+import { LoginRateLimit } from './login-limit.ts'
 import { LoginSessions } from './sessions.ts'
 
 const MAX_LOGIN_BODY_BYTES = 8192
@@ -21,8 +21,6 @@ const MAX_LOGIN_BODY_BYTES = 8192
 const MAX_FORM_BODY_BYTES = 8 * 1024 * 1024
 /** Maximum number of requests in progress per user or device, as for a control WebSocket. */
 const MAX_REQUESTS_IN_FLIGHT = 64
-/** Delay of the response to a failed login that is over the rate limit. */
-const RATE_LIMIT_DELAY_MS = 1000
 
 export type QbittorrentApiOptions = {
   readonly agent: QbittorrentAgent
@@ -36,6 +34,7 @@ export class QbittorrentApi {
   private readonly options: QbittorrentApiOptions
   private readonly endpoints: ReadonlyMap<string, Endpoint>
   private readonly sessions = new LoginSessions()
+  private readonly loginLimit = new LoginRateLimit()
   private readonly requestCounts = new WeakMap<Principal, { inFlight: number }>()
 
   constructor(options: QbittorrentApiOptions) {
@@ -79,8 +78,8 @@ export class QbittorrentApi {
     const { authorization = '', cookie = '' } = request.headers
     const sessionId = /(?:^|;)\s*SID="?(\w+)/.exec(cookie)?.[1] ?? ''
     const principal =
-      this.sessions.use(sessionId, Date.now()) ?? this.options.accessControl.authenticateBearer(authorization)
-    if (principal === null && /^Bearer /i.test(authorization)) await this.recordFailedLogin(request, response)
+      this.sessions.use(sessionId, Date.now()) ??
+      (/^Bearer /i.test(authorization) ? await this.authenticate(request, '') : null)
     if (principal === null || !admit(principal)) throw new ApiError(403, 'Forbidden')
     if (path === 'auth/logout') {
       checkMethod(request, true)
@@ -106,14 +105,8 @@ export class QbittorrentApi {
   private async logIn(request: IncomingMessage, response: ServerResponse): Promise<ApiResponse> {
     checkMethod(request, true)
     const form = await readForm(request, '', MAX_LOGIN_BODY_BYTES)
-    const { accessControl } = this.options
-    const principal =
-      accessControl.findPrincipalByToken(form.text('password')?.trim() ?? '') ??
-      accessControl.authenticateBearer(request.headers.authorization)
-    if (principal === null) {
-      await this.recordFailedLogin(request, response)
-      return text('Fails.')
-    }
+    const principal = await this.authenticate(request, form.text('password')?.trim() ?? '')
+    if (principal === null) return text('Fails.')
     const secure = 'encrypted' in request.socket ? '; Secure' : ''
     response.setHeader(
       'set-cookie',
@@ -122,15 +115,15 @@ export class QbittorrentApi {
     return text('Ok.')
   }
 
-  /**
-   * Throws after a delay if the client is over the rate limit. A valid token is never rejected, so that one
-   * misconfigured tool cannot lock out the others at its address.
-   */
-  private async recordFailedLogin({ socket }: IncomingMessage, response: ServerResponse): Promise<void> {
-    if (!this.sessions.recordFailure(socket.remoteAddress ?? '', Date.now())) return
-    await sleep(RATE_LIMIT_DELAY_MS, null, { ref: false })
-    response.setHeader('connection', 'close')
-    throw new ApiError(403, "too many failed logins; the password is the agent's token or a device's token")
+  /** Checks a password and the request's bearer token, subject to the rate limit. */
+  private authenticate({ socket, headers }: IncomingMessage, password: string): Promise<Principal | null> {
+    const { accessControl } = this.options
+    return this.loginLimit.run(
+      socket.remoteAddress ?? '',
+      () =>
+        accessControl.findPrincipalByToken(password) ??
+        accessControl.authenticateBearer(headers.authorization),
+    )
   }
 }
 

@@ -202,7 +202,7 @@ export class CommandHandler implements ControlledAgent {
         return summarizeKeptFiles(
           await session
             .requireTorrents([command.torrent])[0]!
-            .move(await allowedPaths.resolveAllowedPath(command.folder)),
+            .move(await allowedPaths.resolveDestination(command.folder)),
         )
       case 'rename':
         return summarizeKeptFiles(
@@ -231,7 +231,7 @@ export class CommandHandler implements ControlledAgent {
         throw new CommandError('malformed', 'a digest and credentials apply only to a URL, not to a path')
       return await this.createAndSeedTorrent(command, progress)
     }
-    const downloadDir = await allowedPaths.resolveAllowedPath(session.settingsStore.settings.downloadDir)
+    const downloadDir = await allowedPaths.resolveDestination(session.settingsStore.settings.downloadDir)
     let reported = 0
     const downloaded = await downloadForPublishing(url, downloadDir, name, {
       addressPolicy: addressPolicyForUrl(url),
@@ -261,7 +261,7 @@ export class CommandHandler implements ControlledAgent {
         await Promise.all(entries.map((entry) => entry.updateRecord({ goal: command.goal })))
         return null
       case 'save-category': {
-        const folder = command.folder === null ? null : await allowedPaths.resolveAllowedPath(command.folder)
+        const folder = command.folder === null ? null : await allowedPaths.resolveDestination(command.folder)
         await session.settingsStore.saveCategory({ name: command.name, folder })
         return null
       }
@@ -291,7 +291,7 @@ export class CommandHandler implements ControlledAgent {
     for (const name of ['downloadDir', 'incompleteDir'] as const) {
       const path = changed[name]
       if (typeof path !== 'string') continue
-      changed[name] = await allowedPaths.resolveAllowedPath(path)
+      changed[name] = await allowedPaths.resolveDestination(path)
       await makeFolder(changed[name])
     }
     await session.updateSettings(changed)
@@ -307,10 +307,10 @@ export class CommandHandler implements ControlledAgent {
       goal = {},
       incompleteDir = session.settingsStore.settings.incompleteDir,
     } = command
-    const outputPath = await allowedPaths.resolveAllowedPath(folder ?? defaultFolderOf(session, category))
+    const outputPath = await allowedPaths.resolveDestination(folder ?? defaultFolderOf(session, category))
     // `overwrite` refers to the files at the destination, so it must not apply in the incomplete directory.
     const incompletePath =
-      incompleteDir === null || overwrite ? null : await allowedPaths.resolveAllowedPath(incompleteDir)
+      incompleteDir === null || overwrite ? null : await allowedPaths.resolveDestination(incompleteDir)
     const found = await resolveTorrentSource(
       source,
       addressPolicyForUrl,

@@ -43,7 +43,7 @@ export async function importTorrent(
       bytesToHash: 0,
     }
   const infoHash = swarmHashes(found)[0]!.toHex()
-  const finalFolder = await allowedPaths.resolveAllowedPath(folder)
+  const finalFolder = await allowedPaths.resolveDestination(folder)
   const contents = found.file?.contents
   const imported = contents && (await findFiles(contents, torrent, allowedPaths, peerManager.disk.registry))
   const root = imported?.root ?? finalFolder
@@ -103,8 +103,10 @@ async function findFiles(
     throw new CommandError('malformed', 'two files of the torrent have the same path')
   const isFileWanted = (file: number): boolean => torrent.files[file]!.priority !== 'skip'
   let found: ImportedFiles | undefined
-  for (const folder of new Set([...torrent.searchFolders, torrent.folder])) {
-    const root = await allowedPaths.resolveAllowedPath(folder)
+  // An unfinished download is in the incomplete directory, even if its destination has a file of that name.
+  const folders = torrent.completedAt === null ? torrent.searchFolders.toReversed() : torrent.searchFolders
+  for (const folder of new Set([...folders, torrent.folder])) {
+    const root = await allowedPaths.resolveDestination(folder)
     // A directory that the client did not use may hold unrelated files, so none of them is trusted.
     const trustedUntil = torrent.searchFolders.includes(folder) ? torrent.trustedUntil : 0
     const next = await inspectImportedFiles(

@@ -31,7 +31,7 @@ export async function assignCategory(
   { category, move }: Extract<Command, { command: 'set-category' }>,
 ): Promise<KeptFiles> {
   if (move) for (const entry of entries) entry.throwIfInPublishDir('move')
-  const folder = move ? await allowedPaths.resolveAllowedPath(defaultFolderOf(session, category)) : null
+  const folder = move ? await allowedPaths.resolveDestination(defaultFolderOf(session, category)) : null
   if (category !== null) await session.settingsStore.ensureCategory(category)
   const kept: KeptFile[][] = []
   for (const entry of entries) {

@@ -61,7 +61,7 @@ function directoryBoundaryOf({ config, colocatedCluster }: StartupContext): Writ
   const { dataDir } = config
   // Under `skep start`, the parent directory holds the tracker's state, so torrents must not use it either.
   const reserved = colocatedCluster ? [dataDir, dirname(resolve(dataDir))] : [dataDir]
-  return new WriteBoundary(allowedDirectories(config), reserved)
+  return new WriteBoundary(allowedDirectories(config), reserved, config.publishDir)
 }
 
 /**
@@ -135,8 +135,8 @@ async function startWatchDir(
     const { downloadDir, incompleteDir } = session.settingsStore.settings
     return await session.add(found, {
       ...DEFAULT_ADD_OPTIONS,
-      folder: await allowedPaths.resolveAllowedPath(downloadDir),
-      incompleteDir: incompleteDir === null ? null : await allowedPaths.resolveAllowedPath(incompleteDir),
+      folder: await allowedPaths.resolveDestination(downloadDir),
+      incompleteDir: incompleteDir === null ? null : await allowedPaths.resolveDestination(incompleteDir),
     })
   }
   shutdownCleanups.push(await startWatchDirPolling({ folder: config.watchDir, addTorrent, log }))

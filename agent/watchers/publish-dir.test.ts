@@ -4,10 +4,11 @@
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { EventEmitter, once } from 'node:events'
-import { appendFile, mkdir, readFile, rm, stat, symlink, utimes, writeFile } from 'node:fs/promises'
+import { appendFile, mkdir, readdir, readFile, rm, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
 import { type PublishDirWatcherOptions, watchPublishFolder } from './publish-dir.ts'
 
@@ -130,4 +131,32 @@ test('rejects a publish directory that contains the data or download directory',
     startTestAgent(baseDir, { publishDir: join(baseDir, 'files') }),
     /--download-dir is inside/,
   )
+})
+
+test('no command and no torrent name puts a download into the publish directory', async (t) => {
+  const baseDir = await makeTempDir(t)
+  const publishDir = join(baseDir, 'files/public')
+  const { client, downloadDir } = await startTestAgent(baseDir, { publishDir })
+  await symlink(publishDir, join(downloadDir, 'link'))
+  const info = {
+    name: 'public',
+    files: [{ path: ['a'], length: 1 }],
+    'piece length': 16_384,
+    pieces: new Uint8Array(20),
+  }
+  const source = { kind: 'torrent', torrent: encode({ info }).toBase64() } as const
+  const { infoHash: torrent } = await client.request({ command: 'add', source })
+  const { path } = await waitForTorrent(client, ({ state }) => state === 'downloading')
+  assert.equal(path, join(downloadDir, 'public (2)/a'))
+  for (const folder of [publishDir, join(publishDir, 'new'), 'link'])
+    for (const command of [
+      { command: 'settings', downloadDir: folder },
+      { command: 'settings', incompleteDir: folder },
+      { command: 'save-category', name: 'tv', folder },
+      { command: 'add', source, folder },
+      { command: 'move', torrent, folder },
+    ] as const)
+      await assert.rejects(client.request(command), /inside --publish-dir/, JSON.stringify(command))
+  assert.deepEqual(await readdir(publishDir), [])
+  await client.request({ command: 'browse', path: publishDir })
 })

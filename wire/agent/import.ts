@@ -28,7 +28,7 @@ export const importedTorrentSchema = v.strictObject({
   name: textSchema,
   /** The directory of the complete torrent. */
   folder: textSchema,
-  /** The directories that may hold the files now. The first one that has any of them is used. */
+  /** The directories that may hold the files now. The client's incomplete directory comes last. */
   searchFolders: v.pipe(v.array(textSchema), v.maxLength(2)),
   /** One entry per file, including pad files. `path` has `/` as separator, and is null if it is unchanged. */
   files: v.pipe(

@@ -44,6 +44,16 @@ export class AllowedPaths {
     )
   }
 
+  /** Like `resolveAllowedPath`, for a directory that is to hold downloads. */
+  async resolveDestination(path: string): Promise<string> {
+    const resolved = await this.resolveAllowedPath(path)
+    if (!(await this.boundary.isInPublishDir(resolved))) return resolved
+    throw new CommandError(
+      'forbidden',
+      `${path} is inside --publish-dir, so downloads there could be published; choose another directory`,
+    )
+  }
+
   /**
    * Lists a directory, or the allowed directories themselves if `path` is undefined. Rejects if the path is
    * forbidden or unreadable.

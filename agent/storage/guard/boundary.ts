@@ -14,8 +14,14 @@ export type PathAccessZone = 'allowed' | 'reserved' | 'outside'
 export class WriteBoundary {
   private readonly allowedDirs: readonly string[]
   private readonly agentDataDirs: readonly string[]
+  private readonly publishDir: string | null
 
-  constructor(allowed: readonly string[] = [], reserved: readonly string[] = []) {
+  constructor(
+    allowed: readonly string[] = [],
+    reserved: readonly string[] = [],
+    publishDir: string | null = null,
+  ) {
+    this.publishDir = publishDir
     this.allowedDirs = allowed
     this.agentDataDirs = reserved
   }
@@ -24,8 +30,11 @@ export class WriteBoundary {
    * Returns the zone of a path, which need not exist. The nearest configured ancestor decides, so a download
    * directory inside the data directory is allowed. `root` is a torrent's own directory: it stays allowed
    * after the configuration changes, unless it is reserved or a link leads to it from an allowed directory.
+   * The publish directory is `outside`, except for a torrent that was added there before it was one.
    */
   async accessZoneOf(path: string, root?: string): Promise<PathAccessZone> {
+    if ((await this.isInPublishDir(path)) && !(root !== undefined && (await this.isInPublishDir(root))))
+      return 'outside'
     const [allowed, reserved] = await Promise.all([
       deviceAndInodeOfDirs(this.allowedDirs),
       deviceAndInodeOfDirs(this.agentDataDirs),
@@ -56,6 +65,12 @@ export class WriteBoundary {
         `cannot create ${root}: a symbolic link leads out of the allowed directories`,
       )
     await mkdir(root, { recursive: true })
+  }
+
+  /** True if `path`, which need not exist, is or lies in the directory of `--publish-dir`. */
+  async isInPublishDir(path: string): Promise<boolean> {
+    const id = this.publishDir === null ? null : await directoryDeviceAndInode(this.publishDir)
+    return id !== null && (await ancestorDevicesAndInodes(path)).includes(id)
   }
 
   /** True if `path` is, or contains, a directory that is reserved for the agent's own state. */

@@ -38,7 +38,7 @@ export type FileHashEvidence = {
 }
 
 export type FileOwnershipFacts = {
-  readonly record: Pick<FileRecord, 'role' | 'id' | 'dirty'>
+  readonly record: Pick<FileRecord, 'role' | 'id' | 'dirty' | 'inherited'>
   /** The file's length in the torrent. */
   readonly lengthBytes: number
   /** The file's size, timestamps and inode in the resume data, or null if they are not known. */
@@ -105,9 +105,12 @@ function isStillOwnedByAgent({
   currentStat,
   evidence,
   lengthBytes,
+  mayOverwriteExisting,
 }: FileOwnershipFacts): boolean {
   if (!isWritableRole(record.role) || currentStat.isSymlink || currentStat.sizeBytes > BigInt(lengthBytes))
     return false
+  // An imported file may have been edited before the import, by a program that kept its size and mtime.
+  if (record.inherited && evidence.verifiedPieceLoss === 'proven' && !mayOverwriteExisting) return false
   if (isFileStatUnchanged(statInResumeData, currentStat)) return true
   const untouched = hasSameSizeAndMtime(statInResumeData, currentStat)
   if (!untouched && !matchesStoredFileId(currentStat, record.id)) return false
@@ -177,6 +180,10 @@ export type ImportedFileFacts = {
   readonly savedBytes: number
   /** True if the other client has all pieces of the file. */
   readonly isComplete: boolean
+  /** True if the other client has a piece that lies entirely within the file. */
+  readonly hasInteriorPiece: boolean
+  /** True if the file's name has the suffix that the other client gives to incomplete files. */
+  readonly hasSuffix: boolean
   readonly torrentHasPieces: boolean
   /** True if the file is in an allowed directory after symbolic links are resolved. */
   readonly isInAllowedDirectory: boolean
@@ -203,8 +210,10 @@ export function decideImportedFile(
   if (!belongsToClient || !facts.isInAllowedDirectory || size > lengthBytes || !(isComplete || isWritable))
     return { role: 'none', isTrusted: false }
   const isUnmodified = currentStat.mtimeNs <= BigInt(history.trustedUntil) * 1_000_000n
+  // A client keeps the edges of a skipped file elsewhere, so they do not show that this file is its own.
+  const wasWritten = isComplete || facts.hasInteriorPiece || facts.hasSuffix
   return {
     role: currentStat.isSymlink ? 'adopted' : 'created',
-    isTrusted: isUnmodified && size >= savedBytes && savedBytes > 0,
+    isTrusted: isUnmodified && wasWritten && size >= savedBytes && savedBytes > 0,
   }
 }

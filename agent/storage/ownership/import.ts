@@ -45,10 +45,10 @@ export async function inspectImportedFiles(
 ): Promise<ImportedFiles> {
   const { root } = saved
   const layout = new FileLayout(contents)
-  const { paths, states, filesWithSuffix } = await locateFiles(contents, saved)
+  const isComplete = (file: number): boolean => layout.hasAllPiecesOfFile(file, saved.have)
+  const { paths, states, filesWithSuffix } = await locateFiles(contents, saved, isComplete)
   const ledger = new OwnershipLedger(contents, null)
   ledger.setTentativePaths(root, paths, 'none')
-  const isComplete = (file: number): boolean => layout.hasAllPiecesOfFile(file, saved.have)
   const incomplete = states.flatMap((state, file) =>
     state === null || isComplete(file) ? [] : [[file, state] as const],
   )
@@ -58,27 +58,28 @@ export async function inspectImportedFiles(
   const fileStats: (FileState | null)[] = ledger.files.map(() => null)
   const missingPaths: string[] = []
   let bytesToHash = 0
-  for (const [file, { lengthBytes, offsetBytes, padding }] of contents.files.entries()) {
+  for (const [file, { lengthBytes, padding }] of contents.files.entries()) {
     if (padding) continue
     const [currentStat, path] = [states[file]!, ledger.pathOf(file)]
     const zone = await registry.boundary.accessZoneOf(path)
     if (zone === 'reserved')
       throw Object.assign(errnoError('EACCES', `${path} is in Skep's data directory`), { syscall: 'open' })
-    const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
-    let lastSavedPiece = last
-    while (lastSavedPiece >= first && !hasBit(saved.have, lastSavedPiece)) lastSavedPiece--
-    const savedBytes =
-      lastSavedPiece < first
-        ? 0
-        : Math.min(lengthBytes, (lastSavedPiece + 1) * contents.pieceLengthBytes - offsetBytes)
+    const { savedBytes, hasInteriorPiece } = savedProgressOf(layout, saved.have, file)
     if (currentStat === null) {
       if (savedBytes > 0 && saved.isFileWanted(file)) missingPaths.push(path)
+      const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
       for (let piece = first; piece <= last; piece++) clearBit(have, piece)
       continue
     }
     const facts = { currentStat, lengthBytes, savedBytes, torrentHasPieces, isComplete: isComplete(file) }
     const { role, isTrusted } = decideImportedFile(
-      { ...facts, isInAllowedDirectory: zone === 'allowed', isUsedByOtherTorrent: otherUsers.has(file) },
+      {
+        ...facts,
+        hasInteriorPiece,
+        hasSuffix: paths[file] !== saved.paths[file],
+        isInAllowedDirectory: zone === 'allowed',
+        isUsedByOtherTorrent: otherUsers.has(file),
+      },
       saved,
     )
     if (role !== 'none') ledger.updateFileRecord(file, { role, id: currentStat.inodeAndBirthTime })
@@ -109,24 +110,45 @@ export async function inspectImportedFiles(
   }
 }
 
-/** Looks for each file under its own name, and else under the name with the incomplete suffix. */
-async function locateFiles({ files }: Contents, { root, paths, incompleteSuffix }: OtherClientFiles) {
+/**
+ * Looks for each file under its own name and under the name with the incomplete suffix. If both exist, the
+ * client's data of an incomplete file is in the second one.
+ */
+async function locateFiles(
+  { files }: Contents,
+  { root, paths, incompleteSuffix }: OtherClientFiles,
+  isComplete: (file: number) => boolean,
+) {
   const plain = await statRegularFiles(
     paths.map((path, file) => (files[file]!.padding ? null : join(root, path))),
   )
   const taken = new Set(paths)
   const suffixed = await statRegularFiles(
     paths.map((path, file) =>
-      files[file]!.padding || plain[file] !== null || taken.has(path + incompleteSuffix)
+      files[file]!.padding || (plain[file] !== null && isComplete(file)) || taken.has(path + incompleteSuffix)
         ? null
         : join(root, path + incompleteSuffix),
     ),
   )
   return {
     paths: paths.map((path, file) => (suffixed[file] === null ? path : path + incompleteSuffix)),
-    states: plain.map((state, file) => state ?? suffixed[file]!),
+    states: suffixed.map((state, file) => state ?? plain[file]!),
     filesWithSuffix: [...paths.keys()].filter((file) => suffixed[file] !== null),
   }
+}
+
+/** Returns what the other client's pieces say about a file. */
+function savedProgressOf(layout: FileLayout, have: Uint8Array, file: number) {
+  const { files, pieceLengthBytes } = layout.contents
+  const { lengthBytes, offsetBytes } = files[file]!
+  const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
+  let [savedBytes, hasInteriorPiece] = [0, false]
+  for (let piece = first; piece <= last; piece++) {
+    if (!hasBit(have, piece)) continue
+    savedBytes = Math.min(lengthBytes, (piece + 1) * pieceLengthBytes - offsetBytes)
+    hasInteriorPiece ||= layout.filesOverlappingPiece(piece).length === 1
+  }
+  return { savedBytes, hasInteriorPiece }
 }
 
 /** Fills the empty ledger of a new torrent, in memory. */
