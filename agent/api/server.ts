@@ -7,6 +7,7 @@ import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
 import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import { WEB_UI_PROTOCOL } from '@skep/wire/agent/agent-relay.ts'
 import type { Media as MediaPlaced, PairingOffer } from '@skep/wire/agent/control.ts'
 import {
@@ -201,7 +202,7 @@ export class ControlServer {
       return await (this.options.qbittorrentApi?.handleRequest(request, response, admit) ??
         respond({
           code: 404,
-          text: 'the qBittorrent API is off; start the agent with --qbittorrent-api on\n',
+          text: `the qBittorrent API is off; set ${agentOptionName('qbittorrent-api')} to on and restart the agent\n`,
         }))
     const isPairingRequest = method === 'POST' && url === PAIRING_PATH
     if (!isPairingRequest && method !== 'GET' && method !== 'HEAD')

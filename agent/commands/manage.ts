@@ -349,7 +349,7 @@ async function runPasskeyCommand(context: CommandContext, from = '', to = ''): P
   const result = await context.client.request({ command: 'replace-passkey', from, to })
   if (result.inOptions)
     context.printToStderr(
-      "the agent's --tracker option has the old passkey; change it there and restart the agent",
+      "the agent's own tracker option (--tracker or SKEP_AGENT_TRACKER) has the old passkey; change it there and restart the agent",
     )
   if (result.torrents.length === 0)
     throw new AgentError('no torrent has the old passkey in a tracker URL', FAILURE)

@@ -1,5 +1,6 @@
 // Formats the agent's reachability for the terminal.
 
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Reachability, ReachabilityState } from '@skep/wire/agent/reachability.ts'
 
@@ -14,7 +15,7 @@ const TEXTS: Readonly<Record<ReachabilityState, readonly [verdict: string, advic
   ],
   'mapping-off': [
     'not confirmed',
-    'Forward the listen port (TCP and UDP) on the router or VPN, or set --port-mapping on.',
+    'Forward the listen port (TCP and UDP) on the router or VPN, or set --port-mapping to on.',
   ],
   'double-nat': [
     'probably blocked',
@@ -28,7 +29,11 @@ export const formatReachabilitySummary = ({ state }: Reachability): string =>
   `incoming connections ${TEXTS[state][0]}`
 
 /** Returns the output of `skep agent network`. */
-export function formatReachability(reachability: Reachability, listenPort: number): string {
+export function formatReachability(
+  reachability: Reachability,
+  listenPort: number,
+  isUnderStart: boolean,
+): string {
   const { state, localAddress, mapping, problem } = reachability
   const lines = [
     formatReachabilitySummary(reachability),
@@ -37,7 +42,7 @@ export function formatReachability(reachability: Reachability, listenPort: numbe
       `  mapped with ${mapping.protocol} to ${mapping.externalAddress ?? 'an unknown address'}: ` +
         `TCP port ${mapping.tcpPort}, ${mapping.udpPort ? `UDP port ${mapping.udpPort}` : 'no UDP port'}`,
     problem && `  ${problem}`,
-    TEXTS[state][1],
+    TEXTS[state][1].replace(/--([a-z-]+)/, (_, flag: string) => agentOptionName(flag, isUnderStart)),
   ]
   return lines.flatMap((line) => (line ? sanitizeForTerminal(line) : [])).join('\n')
 }

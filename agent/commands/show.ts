@@ -99,11 +99,12 @@ async function runShowCommand(context: CommandContext, arg = ''): Promise<number
 }
 
 async function runNetworkCommand(context: CommandContext): Promise<number> {
-  const { reachability, listenPort, version } = (await context.client.request({ command: 'list' })).agent
+  const { reachability, listenPort, version, cluster } = (await context.client.request({ command: 'list' }))
+    .agent
   if (reachability === undefined)
     throw new UsageError(`the agent (version ${version}) does not report its reachability; upgrade it`)
   if (context.json) printJson(context, { ...reachability, listenPort })
-  else context.print(formatReachability(reachability, listenPort))
+  else context.print(formatReachability(reachability, listenPort, cluster))
   return OK
 }
 

@@ -4,6 +4,7 @@
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { pushAddressPolicy } from '@skep/wire/agent/push.ts'
 import { CommandError } from '../api/auth/command-error.ts'
@@ -43,7 +44,7 @@ export async function openPushNotifier(options: OpenPushOptions): Promise<PushNo
       }),
     contact: vapidContactUrl,
     agentName,
-    checkAddress: pushAddressPolicy(allowedPushServiceUrls),
+    checkAddress: pushAddressPolicy(allowedPushServiceUrls, agentOptionName('push-services')),
     ...(options.network.isDirect
       ? {}
       : { createAgent: (allowsAddress) => options.network.createHttpAgents({ allowsAddress })['https:'] }),

@@ -17,10 +17,11 @@ export const FLAGS_FORWARDED_TO_AGENT: Readonly<Record<string, readonly [value: 
 
 /**
  * Returns how the user sets the agent option `flag`. Under `skep start`, the plain flag is unknown or belongs
- * to the tracker, so the result is `--agent-FLAG` or an environment variable.
+ * to the tracker, so the result is `--agent-FLAG` or an environment variable. Only the agent's own process
+ * can omit `isUnderStart`.
  */
-export function agentOptionName(flag: string, environment: NodeJS.ProcessEnv = process.env): string {
-  if (!environment.SKEP_AGENT_BESIDE) return `--${flag}`
+export function agentOptionName(flag: string, isUnderStart = Boolean(process.env.SKEP_AGENT_BESIDE)): string {
+  if (!isUnderStart) return `--${flag}`
   return flag in FLAGS_FORWARDED_TO_AGENT
     ? `--agent-${flag}`
     : `SKEP_AGENT_${flag.toUpperCase().replaceAll('-', '_')}`

@@ -1,5 +1,6 @@
 // Computes a torrent's tracker lists after an edit by the user.
 
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import type { Command } from '@skep/wire/agent/control.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import { CommandError } from '../../api/auth/command-error.ts'
@@ -36,7 +37,10 @@ export function applyTrackerEdit(
   const missing = [...remove, ...(replace ? [replace.from] : [])].find((url) => !known.has(url))
   if (missing !== undefined)
     throw sharedUrls.includes(missing)
-      ? new CommandError('forbidden', `${trackerOrigin(missing)} comes from --tracker; change that option`)
+      ? new CommandError(
+          'forbidden',
+          `${trackerOrigin(missing)} comes from ${agentOptionName('tracker')}; change that option`,
+        )
       : new CommandError('unknown', `the torrent has no tracker with this URL at ${trackerOrigin(missing)}`)
   const edit = (storedUrl: string, announceUrl: string): string[] =>
     remove.includes(announceUrl) ? [] : [announceUrl === replace?.from ? replace.to : storedUrl]
