@@ -2,8 +2,8 @@
 // closed.
 
 import { useState } from 'preact/hooks'
+import { ConfirmButton } from '../components/dialogs/confirm-button.tsx'
 import { formatDuration } from '../model/format.ts'
-import { ConfirmButton } from './confirm-button.tsx'
 import { OutageWarning } from './health.tsx'
 import { callClusterApi, reportOutcome } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'

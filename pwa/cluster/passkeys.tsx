@@ -2,11 +2,11 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { CopyButton } from '../components/copy-button.tsx'
+import { ConfirmButton } from '../components/dialogs/confirm-button.tsx'
 import { AddField } from '../components/forms/fields.tsx'
 import { announceUrlWithPasskey } from '../model/cluster.ts'
 import { formatBytes, formatDate, formatDuration } from '../model/format.ts'
 import { language } from '../state/preferences.ts'
-import { ConfirmButton } from './confirm-button.tsx'
 import { callClusterApi, reportOutcome } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
 import { instances } from './state/watch.ts'

@@ -1,11 +1,11 @@
 // One replica's configuration and actions, including fault injection.
 
 import { useRef, useState } from 'preact/hooks'
+import { ConfirmButton } from '../components/dialogs/confirm-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import type { Instance } from '../model/cluster.ts'
 import { formatBytes, formatDuration } from '../model/format.ts'
 import { language, messages } from '../state/preferences.ts'
-import { ConfirmButton } from './confirm-button.tsx'
 import { OutageWarning } from './health.tsx'
 import { InjectFault } from './inject-fault.tsx'
 import { ReplicaConfigForm } from './setup.tsx'

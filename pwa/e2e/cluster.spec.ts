@@ -184,6 +184,8 @@ test('after a plain skep start, manages passkeys, labels a hybrid torrent and fr
   writeFileSync(join(agent.downloads, 'both.txt'), 'Dear bees')
   await agent.run('publish', '--version', 'hybrid', join(agent.downloads, 'both.txt'))
   const page = await testbed.openPage(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Settings' }).click()
+  await expect(page.getByText('set SKEP_AGENT_PORT_MAPPING to on')).toBeVisible()
   await page.getByRole('link', { name: 'Cluster' }).click()
   await page.getByRole('link', { name: 'Swarms' }).click()
   for (const version of [1, 2]) await expect(page.getByText(`Hybrid, v${version} hash`)).toBeVisible()

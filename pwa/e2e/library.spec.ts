@@ -131,3 +131,61 @@ test('changes agent settings, and adds links with options while offline', async 
   const added = { state: 'paused', category: 'films', folder }
   expect(JSON.parse(await agent.run('list', '--json'))).toMatchObject([added, added])
 })
+
+test('edits categories, replaces a passkey in all torrents, and moves nothing by accident', async ({
+  testbed,
+}) => {
+  const agent = await testbed.startAgent()
+  const client = await connectTo(agent)
+  testbed.defer(() => client.close())
+  const announceUrl = (passkey: string): string => `http://127.0.0.1:1/${passkey}/announce`
+  for (const digit of '12') {
+    const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${digit.repeat(40)}` } as const
+    const trackers = [announceUrl('old-passkey')]
+    await client.request({ command: 'add', source, trackers, folder: digit, category: 'tv', start: 'paused' })
+  }
+  const page = await testbed.openPage(agent.url, DESKTOP)
+  await expect(page.getByRole('row')).toHaveCount(3)
+  await page.getByRole('row').nth(1).getByText('Paused').click()
+  await page
+    .getByRole('row')
+    .nth(2)
+    .getByText('Paused')
+    .click({ modifiers: ['Shift'] })
+  await page.getByRole('button', { name: 'More' }).click()
+  await page.getByRole('menuitem', { name: 'Move files' }).click()
+  await expect(page.getByRole('dialog').locator('input:invalid')).toBeEmpty()
+  await page.keyboard.press('Escape')
+  await page.getByRole('row', { name: /1{40}/ }).getByText('Paused').click()
+
+  await page.getByRole('link', { name: 'Settings' }).click()
+  await page.getByLabel('New category').fill('films')
+  await page.keyboard.press('Enter')
+  await page.getByRole('textbox', { name: 'films' }).fill('cinema')
+  await page.keyboard.press('Enter')
+  await page.getByRole('button', { name: 'Remove category tv' }).click()
+  await expect(page.getByRole('dialog')).toContainText('2 torrents lose this category')
+  await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click()
+  await expect
+    .poll(async () => (await client.request({ command: 'list' })).agent.categories)
+    .toEqual([{ name: 'films', folder: join(agent.downloads, 'cinema') }])
+
+  await page.getByLabel('New passkey').fill('new-passkey')
+  for (const [passkey, outcome] of [
+    ['mistyped-passkey', 'No torrent has the old passkey'],
+    ['old-passkey', 'Torrents changed: 2'],
+  ] as const) {
+    await page.getByLabel('Old passkey').fill(passkey)
+    await page.keyboard.press('Enter')
+    await expect(page.getByText(outcome)).toBeVisible()
+  }
+  const torrent = '2'.repeat(40)
+  await page.evaluate(`location.hash = '#/torrent/${torrent}/trackers'`)
+  await expect(page.getByRole('row', { selected: true })).toContainText(torrent)
+  await page.getByRole('button', { name: 'Edit trackers' }).click()
+  await expect(page.getByRole('textbox', { name: 'Tracker 1' })).toHaveValue(announceUrl('new-passkey'))
+  // The error must name the tracker, because the torrent still exists.
+  await client.request({ command: 'trackers', torrent, remove: [announceUrl('new-passkey')] })
+  await page.getByRole('button', { name: 'Remove: Tracker 1' }).click()
+  await expect(page.getByText('the torrent has no tracker with this URL')).toBeVisible()
+})

@@ -1,5 +1,6 @@
 // Entry point of `npm run generate -- screenshots`. Captures every screen on a phone and a desktop, in the
-// light and dark theme, with torrents in all states. Fails if the images exceed their size budget.
+// light and dark theme, with torrents in all states. Dialogs are captured only in the light theme. Fails if
+// the images exceed their size budget.
 
 import { mkdirSync, truncateSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -8,26 +9,28 @@ import { parseArgs } from 'node:util'
 import { chromium, type Page } from '@playwright/test'
 import { waitForScreen } from './support/accessibility.ts'
 import { type Agent, startCluster } from './support/agent.ts'
-import { addLibrary, connectTo } from './support/library.ts'
+import { addLibrary, addSeries, connectTo } from './support/library.ts'
 import { DESKTOP, launchOptions, PHONE, Testbed } from './support/testbed.ts'
 
 /** Budget for all screenshots together, in bytes. */
 const MAX_TOTAL_BYTES = 4 << 20
 const IMAGE_QUALITY = 82
 /** Playwright timeout in milliseconds. */
-const TIMEOUT_MS = 120_000
-/** Time to collect data for the charts, in milliseconds. */
+const TIMEOUT_MS = 60_000
+/** Time to collect data for the charts and the consistency checks, in milliseconds. */
 const PLOT_WARM_UP_MS = 15_000
-/** Number of torrents besides the nine samples. */
-const LIBRARY_SIZE = 191
+/** Number of torrents besides the ten samples. */
+const LIBRARY_SIZE = 190
 const MB = 1_000_000
 
-const { out, only } = parseArgs({
+const { out, only: onlyPattern } = parseArgs({
   options: {
     out: { type: 'string', default: resolve(import.meta.dirname, '../../.cache/screens') },
     only: { type: 'string', default: '' },
   },
 }).values
+/** Selects the images by file name. */
+const only = new RegExp(onlyPattern)
 
 /** `[name, megabytes]`, including long and right-to-left names. */
 const SEEDED_SAMPLES = [
@@ -65,6 +68,7 @@ async function addSampleTorrents(agent: Agent, seeder: Agent): Promise<void> {
   for (const magnet of magnets) await agent.run('add', magnet)
   await agent.run('add', `magnet:?xt=urn:btih:${'5'.repeat(40)}&dn=A%20rare%20recording`)
   await agent.run('limit', '--schedule', '08:00-18:00/mon-fri', '--alternative-down', '500kB')
+  await agent.run('queue', '--max-downloads', '3')
   await agent.run('pause', 'Observaciones del cometa.tar')
 }
 
@@ -126,9 +130,67 @@ async function openScreen(page: Page, screen: Screen): Promise<void> {
     await page.evaluate("document.querySelector('.scroll-area').scrollTop = 0")
   }
   if (screen === 'plots') await page.evaluate("document.querySelector('#elections').scrollIntoView()")
-  if (screen === 'plots') await sleep(PLOT_WARM_UP_MS)
+  if (screen === 'cluster') await sleep(PLOT_WARM_UP_MS)
   // Wait for the next patches, which bring rates and details.
   await page.waitForTimeout(700)
+}
+
+const click = (page: Page, name: string): Promise<void> =>
+  page.getByRole('button', { name }).filter({ visible: true }).last().click()
+
+async function chooseFromMenu(page: Page, name: string): Promise<void> {
+  await click(page, 'More')
+  await page.getByRole('menuitem', { name }).click()
+}
+
+const scrollTo = (page: Page, name: string): Promise<void> =>
+  page.getByRole('group', { name, exact: true }).evaluate((group) => group.scrollIntoView())
+
+/** The dialogs and the lower parts of screens, each with its screen and the steps that show it. */
+const DETAILS: Record<string, readonly [Screen, (page: Page) => Promise<unknown>]> = {
+  menu: ['files', (page) => click(page, 'More')],
+  share: ['files', (page) => click(page, 'Share')],
+  remove: ['files', (page) => click(page, 'Remove')],
+  category: ['files', (page) => chooseFromMenu(page, 'Category')],
+  move: ['files', (page) => chooseFromMenu(page, 'Move files')],
+  limits: ['files', (page) => chooseFromMenu(page, 'Labels, limits')],
+  'edit-trackers': ['trackers', (page) => click(page, 'Edit trackers')],
+  tree: [
+    'transfers',
+    async (page) => {
+      await page.getByRole('link', { name: /The Apiary/ }).click()
+      await page.getByRole('checkbox', { name: 'Season 1' }).uncheck()
+      await click(page, 'Season 2')
+    },
+  ],
+  queue: ['settings', (page) => scrollTo(page, 'Queue')],
+  folders: ['settings', (page) => scrollTo(page, 'Folders')],
+  network: ['settings', (page) => scrollTo(page, 'Replace a passkey')],
+  'remove-category': ['settings', (page) => click(page, 'Remove category')],
+  stop: ['replica', (page) => click(page, 'Stop')],
+  fault: ['replica', (page) => click(page, 'Inject a fault')],
+  passkeys: [
+    'replica',
+    async (page) => {
+      await page.getByLabel('User name for a new passkey').fill(`user-${page.viewportSize()!.width}`)
+      await page.keyboard.press('Enter')
+      await page.getByRole('button', { name: 'Revoke' }).last().scrollIntoViewIfNeeded()
+    },
+  ],
+}
+
+async function screenshotDetails(page: Page, kind: string): Promise<number> {
+  let bytes = 0
+  for (const [name, [screen, show]] of Object.entries(DETAILS).filter(([name]) =>
+    only.test(`${name}-${kind}-light`),
+  )) {
+    await openScreen(page, screen)
+    await show(page)
+    await page.waitForTimeout(700)
+    bytes += await screenshot(page, `${name}-${kind}-light`)
+    await page.keyboard.press('Escape')
+  }
+  return bytes
 }
 
 async function screenshot(page: Page, name: string): Promise<number> {
@@ -158,10 +220,11 @@ try {
   const { agent } = cluster
   const client = await connectTo(agent)
   await addLibrary(client, agent, LIBRARY_SIZE)
+  await addSeries(client)
   client.close()
   await addSampleTorrents(agent, seeder)
   const all = JSON.parse(await agent.run('list', '--json')) as { infoHash: string; addedAt: number }[]
-  const rows = all.sort((a, b) => a.addedAt - b.addedAt).slice(LIBRARY_SIZE)
+  const rows = all.sort((a, b) => a.addedAt - b.addedAt).slice(LIBRARY_SIZE + 1)
   const stopAnnounces = generateAnnounces(
     [...cluster.httpPorts.values()],
     rows.map(({ infoHash }) => infoHash),
@@ -172,11 +235,11 @@ try {
   await first.getByRole('link', { name: 'Cluster' }).click()
   await forceElection(cluster.pids, first)
   await first.context().close()
-  for (const [kind, device] of [
-    ['phone', PHONE],
-    ['desktop', DESKTOP],
-  ] as const)
-    for (const colorScheme of ['light', 'dark'] as const) {
+  for (const colorScheme of ['light', 'dark'] as const)
+    for (const [kind, device] of [
+      ['desktop', DESKTOP],
+      ['phone', PHONE],
+    ] as const) {
       const page = await testbed.openPage(agent.url, device, {
         colorScheme,
         deviceScaleFactor: kind === 'phone' ? 2 : 1,
@@ -187,7 +250,9 @@ try {
       const [swarm] = rows
       await page.evaluate(`window.torrent = ${JSON.stringify(await torrent.getAttribute('href'))}`)
       await page.evaluate(`window.swarm = ${JSON.stringify(swarm!.infoHash)}`)
-      for (const screen of (Object.keys(SCREENS) as Screen[]).filter((each) => each.includes(only))) {
+      for (const screen of (Object.keys(SCREENS) as Screen[]).filter((each) =>
+        only.test(`${each}-${kind}-${colorScheme}`),
+      )) {
         await openScreen(page, screen)
         totalBytes += await screenshot(page, `${screen}-${kind}-${colorScheme}`)
         if (screen === 'select')
@@ -195,6 +260,7 @@ try {
             ? page.getByRole('button', { name: 'Close' }).click()
             : page.keyboard.press('Escape'))
       }
+      if (colorScheme === 'light') totalBytes += await screenshotDetails(page, kind)
       await page.context().close()
     }
 } finally {

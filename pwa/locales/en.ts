@@ -63,7 +63,6 @@ export const en = {
   connecting: 'Connecting',
   connect: 'Connect',
   allAgents: 'All agents',
-  revoke: 'Revoke',
   version: 'Version',
   columns: {
     queue: 'Queue',

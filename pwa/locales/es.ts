@@ -66,7 +66,6 @@ export const es: Messages = {
   connecting: 'Conectando',
   connect: 'Conectar',
   allAgents: 'Todos los agentes',
-  revoke: 'Revocar',
   version: 'Versión',
   columns: {
     queue: 'Cola',

@@ -16,7 +16,7 @@ export const lazyEn = {
   pieceSize: 'Piece size',
   automatic: 'Automatic',
   hashing: 'Hashing',
-  removed: (name: string) => `Removed: ${name}`,
+  removing: (name: string) => `Removing: ${name}`,
   close: 'Close',
   qrCode: 'QR code of the magnet link',
   magnet: 'Magnet link',
@@ -76,6 +76,7 @@ export const lazyEn = {
   thisDevice: 'this device',
   connected: 'Connected',
   lastSeen: (time: string) => `Last seen ${time}`,
+  revoke: 'Revoke',
   revokeQuestion: 'Revoke this device?',
   revokeText: 'This device and all devices that it paired lose access immediately.',
   pairAnother: 'Pair another device',
@@ -123,7 +124,7 @@ export const lazyEn = {
     'mapping-failed':
       'Probably blocked. Turn on UPnP or NAT-PMP on the router, or forward the port to the agent (TCP and UDP).',
     'mapping-off':
-      'No peer has connected from the Internet yet. Forward the port on the router or VPN (TCP and UDP), or start the agent with --port-mapping on.',
+      'No peer has connected from the Internet yet. Forward the port on the router or VPN (TCP and UDP), or set --port-mapping to on and restart the agent.',
     'double-nat':
       'Probably blocked, because the router is behind another NAT. Forward the port there too, or ask your provider for a public address.',
     loopback: 'Blocked, because the agent listens only on loopback. Change --listen-host.',
@@ -301,6 +302,8 @@ export const lazyEn = {
   sameAsDownloads: 'Same as downloads',
   newCategory: 'New category',
   removeCategory: (name: string) => `Remove category ${name}`,
+  removeCategoryText: (n: number) =>
+    `${n === 1 ? '1 torrent loses' : `${n} torrents lose`} this category. No files are moved or deleted.`,
   categoriesText: 'New torrents of a category are saved in its folder. Changes here move no files.',
   moveToCategory: "Move the files to the category's folder",
   network: 'Network',
@@ -313,6 +316,7 @@ export const lazyEn = {
   newPasskey: 'New passkey',
   replaceEverywhere: 'Replace in all torrents',
   passkeyReplaced: (n: number) => `Torrents changed: ${n}.`,
+  passkeyNotFound: 'No torrent has the old passkey.',
   passkeyInOptions: 'A URL of --tracker still has the old passkey. Change it in the options of the agent.',
   editTrackers: 'Edit trackers',
   trackerNumber: (n: number) => `Tracker ${n}`,

@@ -19,7 +19,7 @@ export const lazyEs: LazyMessages = {
   pieceSize: 'Tamaño de pieza',
   automatic: 'Automático',
   hashing: 'Calculando hashes',
-  removed: (name) => `Eliminado: ${name}`,
+  removing: (name) => `Eliminando: ${name}`,
   close: 'Cerrar',
   qrCode: 'Código QR del enlace magnet',
   magnet: 'Enlace magnet',
@@ -79,6 +79,7 @@ export const lazyEs: LazyMessages = {
   thisDevice: 'este dispositivo',
   connected: 'Conectado',
   lastSeen: (time) => `Última conexión: ${time}`,
+  revoke: 'Revocar',
   revokeQuestion: '¿Revocar este dispositivo?',
   revokeText: 'Este dispositivo y todos los que emparejó perderán el acceso de inmediato.',
   pairAnother: 'Emparejar otro dispositivo',
@@ -126,7 +127,7 @@ export const lazyEs: LazyMessages = {
     'mapping-failed':
       'Probablemente bloqueadas. Activa UPnP o NAT-PMP en el router, o redirige el puerto al agente (TCP y UDP).',
     'mapping-off':
-      'Ningún par se ha conectado aún desde Internet. Redirige el puerto en el router o la VPN (TCP y UDP), o inicia el agente con --port-mapping on.',
+      'Ningún par se ha conectado aún desde Internet. Redirige el puerto en el router o la VPN (TCP y UDP), o pon --port-mapping en on y reinicia el agente.',
     'double-nat':
       'Probablemente bloqueadas, porque el router está detrás de otro NAT. Redirige el puerto también allí, o pide una dirección pública a tu proveedor.',
     loopback: 'Bloqueadas, porque el agente solo escucha en loopback. Cambia --listen-host.',
@@ -304,6 +305,8 @@ export const lazyEs: LazyMessages = {
   sameAsDownloads: 'La de descargas',
   newCategory: 'Nueva categoría',
   removeCategory: (name) => `Eliminar la categoría ${name}`,
+  removeCategoryText: (n) =>
+    `${n === 1 ? '1 torrent pierde' : `${n} torrents pierden`} esta categoría. No se mueve ni se borra ningún archivo.`,
   categoriesText:
     'Los torrents nuevos de una categoría se guardan en su carpeta. Estos cambios no mueven archivos.',
   moveToCategory: 'Mover los archivos a la carpeta de la categoría',
@@ -317,6 +320,7 @@ export const lazyEs: LazyMessages = {
   newPasskey: 'Passkey nueva',
   replaceEverywhere: 'Sustituir en todos los torrents',
   passkeyReplaced: (n) => `Torrents modificados: ${n}.`,
+  passkeyNotFound: 'Ningún torrent tiene la passkey anterior.',
   passkeyInOptions:
     'Una URL de --tracker aún tiene la passkey anterior. Cámbiala en las opciones del agente.',
   editTrackers: 'Editar trackers',

@@ -4,7 +4,7 @@
 import type { FileChunk } from '@skep/wire/agent/control.ts'
 import { formatBytes as sizeOf } from '../model/format.ts'
 import { lazyMessages } from './lazy-messages.ts'
-import { CommandRejectedError, send } from './outbox.ts'
+import { send } from './outbox.ts'
 import { language } from './preferences.ts'
 
 /**
@@ -38,7 +38,7 @@ export async function downloadFile({
   const first = await readChunk(0)
   const { sizeBytes, type } = first
   if (sizeBytes > MAX_FILE_BYTES)
-    throw new CommandRejectedError(lazyMessages.value.tooLarge(sizeOf(MAX_FILE_BYTES, language.value)))
+    throw new Error(lazyMessages.value.tooLarge(sizeOf(MAX_FILE_BYTES, language.value)))
   const parts = [chunkToBlob(first)]
   const step = parts[0]!.size
   let receivedBytes = step

@@ -3,7 +3,7 @@
 // allow undo. Queries are not persisted.
 
 import { signal } from '@preact/signals'
-import type { Command, CommandInput, ErrorCode, Reply, Results } from '@skep/wire/agent/control.ts'
+import type { Command, CommandInput, Reply, Results } from '@skep/wire/agent/control.ts'
 import { type OutboxEntry, read, readAll, remove, write } from '../storage/indexed-db.ts'
 import { messages } from './preferences.ts'
 import { showKeptFiles, showToast } from './toast.ts'
@@ -12,11 +12,6 @@ type DistributiveOmit<T, K extends PropertyKey> = T extends unknown ? Omit<T, K>
 /** A command as the views submit it, without ID or key. */
 export type CommandRequest = DistributiveOmit<CommandInput, 'id' | 'key'>
 type Result = Results[keyof Results] | null
-
-/** The agent rejected a command. */
-export class CommandRejectedError extends Error {
-  override readonly name = 'Refused'
-}
 
 /**
  * Shows a command error in the notification bar, for commands whose screen may have closed by the time of the
@@ -116,15 +111,9 @@ function sendWhenDue(id: number, isStillWanted: () => Promise<boolean>): void {
     }, ms)
 }
 
-/** Converts an error reply. The `unknown` error gets a translated message. */
-const toError = ({
-  code,
-  message,
-}: {
-  readonly code: ErrorCode
-  readonly message: string
-}): CommandRejectedError =>
-  new CommandRejectedError(code === 'unknown' ? messages.value.torrentNotFound : message)
+/** Converts an error reply. The error for an unknown torrent gets a translated message. */
+const toError = ({ message }: { readonly message: string }): Error =>
+  new Error(message.startsWith('unknown torrent') ? messages.value.torrentNotFound : message)
 
 /** Resends the pending commands in order after a reconnect. */
 export function resendPendingCommands(): void {

@@ -32,7 +32,7 @@ import {
 } from '../state/preferences.ts'
 import { agent, linkState } from '../state/store.ts'
 import '../styles/screens.css'
-import { lazyMessages } from '../state/lazy-messages.ts'
+import { lazyMessages, withAgentOptionNames } from '../state/lazy-messages.ts'
 import { Notifications } from './notifications.tsx'
 
 const loadAgents = async () => (await import('./agents.tsx')).Agents
@@ -147,7 +147,7 @@ function IncomingConnections() {
   return (
     <fieldset>
       <legend>{t.incomingConnections}</legend>
-      <p>{t.reachability[state]}</p>
+      <p>{withAgentOptionNames(t.reachability[state])}</p>
       {state === 'proxied' ? null : <p class="hint">{t.listenPort(row.listenPort)}</p>}
       {mapping && <p class="hint">{t.forwardedPort(mapping.tcpPort, mapping.protocol)}</p>}
     </fieldset>

@@ -2,6 +2,7 @@
 
 import type { PeerPriority } from '@skep/wire/agent/control.ts'
 import { isOnlySeed, shareRatioOf } from '@skep/wire/agent/seeding.ts'
+import { useEffect } from 'preact/hooks'
 import { ActionButton, DialogButton } from '../components/command-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
@@ -27,6 +28,13 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   const row = rowOf(infoHash)?.value
   const t = lazyMessages.value
   const locale = language.value
+  useEffect(() => {
+    if (row !== undefined && document.querySelector('.split-view') !== null)
+      void import('./desktop/keyboard.ts').then(
+        ({ selectShownTorrent }) => selectShownTorrent(infoHash),
+        () => {},
+      )
+  }, [infoHash, row === undefined])
   if (row === undefined) return <p class="placeholder">{t.noResults}</p>
   const currentDetails = torrentDetails.value?.infoHash === infoHash ? torrentDetails.value : null
   return (

@@ -15,7 +15,7 @@ export function RemoveDialog({ torrents, name }: TorrentDialogProps) {
   const remove = (): void => {
     const options = { torrents: [...torrents], data, adopted: data && adopted }
     void send({ command: 'remove', ...options }, TOAST_DURATION_MS).catch(showCommandError)
-    showToast({ text: t.removed(name), undo: undoLastCommand })
+    showToast({ text: t.removing(name), undo: undoLastCommand })
     selectedTorrents.value = null
     closeDialog()
     if (route.value.screen === 'torrent' && torrents.includes(route.value.infoHash))

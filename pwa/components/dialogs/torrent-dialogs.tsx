@@ -104,14 +104,17 @@ function CategoryDialog({ torrents, name }: TorrentDialogProps) {
 
 function MoveDialog({ torrents, name }: TorrentDialogProps) {
   const t = lazyMessages.value
-  const [folder, setFolder] = useState(rowOf(torrents[0]!)?.peek().folder ?? '')
+  const [first = '', second] = new Set(
+    torrents.map((infoHash) => rowOf(infoHash)?.peek()).map((row) => row?.finalFolder ?? row?.folder),
+  )
+  const [folder, setFolder] = useState(second === undefined ? first : '')
   const move = async (): Promise<void> => {
     for (const torrent of torrents) await send({ command: 'move', torrent, folder: folder.trim() })
   }
   return (
     <Dialog title={name}>
       <CommandForm name={t.moveHere} onSubmit={move}>
-        <FolderInput name={t.folder} value={folder} onChange={setFolder} />
+        <FolderInput isRequired name={t.folder} value={folder} onChange={setFolder} />
       </CommandForm>
     </Dialog>
   )

@@ -3,10 +3,10 @@
 import type { PasskeyReplaced, Settings } from '@skep/wire/agent/control.ts'
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
-import { lazyMessages } from '../../state/lazy-messages.ts'
+import { lazyMessages, withAgentOptionNames } from '../../state/lazy-messages.ts'
 import { send, showCommandError } from '../../state/outbox.ts'
-import { categories } from '../../state/store.ts'
-import { Icon } from '../icon.tsx'
+import { categories, groupCounts } from '../../state/store.ts'
+import { ConfirmButton } from '../dialogs/confirm-button.tsx'
 import { AddField, ChoiceField, useFolderPicker, ValueField } from './fields.tsx'
 
 /** `set` rejects with the agent's error. */
@@ -105,14 +105,14 @@ export function Categories() {
       <p class="hint">{t.categoriesText}</p>
       {categories.value?.map(({ name, folder }) => (
         <FolderField key={name} name={name} value={folder} onChange={(path) => save(name, path)}>
-          <button
-            type="button"
-            class="icon-button"
-            aria-label={t.removeCategory(name)}
-            onClick={() => void send({ command: 'remove-category', name }).catch(showCommandError)}
-          >
-            <Icon name="remove" />
-          </button>
+          <ConfirmButton
+            icon="remove"
+            name={t.remove}
+            iconLabel={t.removeCategory(name)}
+            question={t.removeCategory(name)}
+            text={t.removeCategoryText(groupCounts.value.category.get(name) ?? 0)}
+            onConfirm={() => void send({ command: 'remove-category', name }).catch(showCommandError)}
+          />
         </FolderField>
       ))}
       <AddField name={t.newCategory} onAdd={(name) => save(name, folderOf(name))} />
@@ -122,14 +122,19 @@ export function Categories() {
 
 export function ReplacePasskey() {
   const t = lazyMessages.value
-  const [outcome, setOutcome] = useState<PasskeyReplaced | Error | null>(null)
+  const [outcome, setOutcome] = useState<string | Error>('')
   const submit = (event: Event): void => {
     event.preventDefault()
     const form = event.currentTarget as HTMLFormElement
     const [from = '', to = ''] = [...new FormData(form).values()].map((value) => String(value).trim())
+    setOutcome(t.waiting)
     send({ command: 'replace-passkey', from, to }).then((result) => {
+      const { torrents, inOptions } = result as PasskeyReplaced
+      const note = inOptions ? ` ${withAgentOptionNames(t.passkeyInOptions)}` : ''
+      // Keep the fields, so that a mistyped passkey can be corrected.
+      if (torrents.length === 0) return setOutcome(new Error(t.passkeyNotFound + note))
       form.reset()
-      setOutcome(result as PasskeyReplaced)
+      setOutcome(t.passkeyReplaced(torrents.length) + note)
     }, setOutcome)
   }
   return (
@@ -151,10 +156,7 @@ export function ReplacePasskey() {
         ))}
         <div class="field">
           <span role="status" class={outcome instanceof Error ? 'problem' : ''}>
-            {outcome instanceof Error
-              ? outcome.message
-              : outcome &&
-                `${t.passkeyReplaced(outcome.torrents.length)} ${outcome.inOptions ? t.passkeyInOptions : ''}`}
+            {outcome instanceof Error ? outcome.message : outcome}
           </span>
           <button type="submit">{t.replaceEverywhere}</button>
         </div>

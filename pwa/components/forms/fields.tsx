@@ -196,8 +196,9 @@ export function FolderInput({
   name,
   value,
   placeholder,
+  isRequired,
   onChange,
-}: InputProps & { name: string; placeholder?: string }) {
+}: InputProps & { name: string; placeholder?: string; isRequired?: boolean }) {
   const id = useId()
   const { button, picker } = useFolderPicker(name, onChange)
   return (
@@ -209,6 +210,7 @@ export function FolderInput({
           type="text"
           value={value}
           placeholder={placeholder}
+          required={isRequired}
           autocomplete="off"
           autocapitalize="off"
           spellcheck={false}

@@ -30,6 +30,16 @@ export function handleTableKey(event: KeyboardEvent): void {
   if (runShortcut(event)) event.preventDefault()
 }
 
+/**
+ * Selects the torrent whose details were opened without the table, as by Back or Add. The toolbar would
+ * otherwise act on another torrent than the one shown.
+ */
+export function selectShownTorrent(infoHash: string): void {
+  if (!location.hash.includes(infoHash) || selectedTorrents.value?.has(infoHash)) return
+  selectedTorrents.value = null
+  selectRow(infoHash, { ctrlKey: true })
+}
+
 /** Returns false if the key is not a shortcut. */
 function runShortcut({ key, shiftKey, altKey, ctrlKey, metaKey }: KeyboardEvent): boolean {
   const keys = visibleTorrents.value

@@ -2,12 +2,14 @@
 
 import type { ComponentChildren } from 'preact'
 import { useRef } from 'preact/hooks'
-import { Icon, type IconName } from '../components/icon.tsx'
-import { messages } from '../state/preferences.ts'
+import { messages } from '../../state/preferences.ts'
+import { Icon, type IconName } from '../icon.tsx'
 
 type Props = {
   readonly icon: IconName
   readonly name: string
+  /** If set, the button shows only its icon, and this is its accessible name. */
+  readonly iconLabel?: string
   readonly question: string
   readonly text: string
   /** Extra controls shown in the dialog. */
@@ -15,12 +17,17 @@ type Props = {
   readonly onConfirm: () => void
 }
 
-export function ConfirmButton({ icon, name, question, text, children, onConfirm }: Props) {
+export function ConfirmButton({ icon, name, iconLabel, question, text, children, onConfirm }: Props) {
   const dialog = useRef<HTMLDialogElement>(null)
   return (
     <>
-      <button type="button" onClick={() => dialog.current?.showModal()}>
-        <Icon name={icon} /> {name}
+      <button
+        type="button"
+        class={iconLabel && 'icon-button'}
+        aria-label={iconLabel}
+        onClick={() => dialog.current?.showModal()}
+      >
+        <Icon name={icon} /> {!iconLabel && name}
       </button>
       <dialog ref={dialog} aria-label={question}>
         <form method="dialog">
