@@ -40,12 +40,16 @@ export function addressText({ v6, words }: ClientAddress): string {
   return v6 ? formatIPv6(bytes, 0) : formatIPv4(bytes, 0)
 }
 
+// V8 keeps a small typed array on its heap, unless `buffer` is read. A copy of this scratch space stays
+// there.
+const scratchWords = new Int32Array(4)
+const scratchBytes = new Uint8Array(scratchWords.buffer)
+
 function clientAddressKeepingFamily(bytes: Uint8Array): ClientAddress {
-  const padded = new Uint8Array(16)
-  padded.set(bytes)
+  scratchBytes.fill(0).set(bytes)
   return {
     v6: bytes.length === 16,
-    words: new Int32Array(padded.buffer),
+    words: scratchWords.slice(),
     bencodedExternalIp: `${bytes.length}:${String.fromCharCode(...bytes)}`,
   }
 }
