@@ -1,7 +1,7 @@
 // Opens outgoing connections: TLS with the network key (PSK) or certificates, or plaintext for benchmarks.
 // DNS results are not cached, so each dial finds a moved member.
 
-import { connect, type LookupFunction, type Socket } from 'node:net'
+import { connect, type LookupFunction, type OnReadOpts, type Socket } from 'node:net'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import {
   certificateClientOptions,
@@ -25,6 +25,8 @@ export type DialOptions = {
   readonly name?: string
   /** The expected member, or null for any. It can be verified only with certificates. */
   readonly expectedMember?: MemberNameAndHost | null
+  /** Receives the input in a reused buffer, instead of `data` events. */
+  readonly onread?: OnReadOpts
 }
 
 /**
@@ -71,9 +73,9 @@ export const dial = (
   return socket
 }
 
-const openSocket = ({ route, security, lookup, name }: DialOptions): Socket => {
+const openSocket = ({ route, security, lookup, name, onread }: DialOptions): Socket => {
   const { host, port } = route.address
-  const to = { host, port, ...(lookup === undefined ? {} : { lookup }) }
+  const to = { host, port, ...(lookup === undefined ? {} : { lookup }), ...(onread && { onread }) }
   if (route.auth === 'plain' || security === 'plain') return connect(to)
   if (route.auth !== 'certificate') return tlsConnect({ ...to, ...pskClientOptions(route.auth, name) })
   return tlsConnect({ ...to, ...certificateClientOptions(security.certificates!.currentPems()) })

@@ -25,7 +25,7 @@ const { CHANGE_INFO_HASH_OFFSET, CHANGE_KIND_MASK, IPV6_FLAG, KIND_PUT_PEER, KIN
 const { FAMILIES_MASK, MAX_NUMWANT, MAX_RESPONSE_WORDS, NUMWANT_SHIFT, REQUEST_WORDS } = records
 const { RESPONSE_HEADER_WORDS, STATUS_OK } = records
 
-const OUTPUT_WORDS = 64 * 1024
+const OUTPUT_WORDS = 120 * 1024
 
 /** Takes the response records in words[0..count), which are valid only during the call. */
 export type ResponseSink = (words: Int32Array, count: number) => void

@@ -36,7 +36,9 @@ const MAY_HAVE_BEEN_APPLIED_FLAG = 2
 
 const MIN_PARK_MS = 2
 const MAX_PARK_MS = 100
-const MAX_BATCH_REQUESTS = 512
+const MAX_BATCH_REQUESTS = 1024
+/** A larger batch counts as several when the caller decides how long to pause. */
+const SMALL_BATCH_REQUESTS = 128
 const SLEEP_FLAG_WORD_INDEX = 32
 const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)
 
@@ -110,7 +112,7 @@ export class Forwarder {
     return this.parkedIds.length > 0
   }
 
-  /** Sends the new requests and the parked ones that are due. Returns the number of batches sent. */
+  /** Sends the new requests and the parked ones that are due. Returns the cost of that, in small batches. */
   forward(nowMs: number): number {
     this.routeParkedRequests(nowMs)
     for (let i = 0; i < this.queues.length; i++) this.routeNewRequests(i, nowMs)
@@ -155,7 +157,8 @@ export class Forwarder {
     for (const [shard, ids] of this.unsentIdsByShard) {
       this.unsentIdsByShard.delete(shard)
       const recipients = this.options.recipientsOf(shard, nowMs)
-      batchCount += recipients.length
+      if (recipients.length > 0)
+        batchCount += Math.max(recipients.length, Math.ceil(ids.length / SMALL_BATCH_REQUESTS))
       if (recipients.length <= 1) this.sendTo(recipients[0] ?? null, shard, ids, nowMs)
       else {
         const recipientOf = (id: number): Recipient =>

@@ -19,8 +19,8 @@ import { FORWARDER_SLEEPING_WORD, type ForwardQueueBuffers, IS_LOWEST_LIVE_SHARD
 const MAX_UNCOMMITTED_CHANGES = 32_768
 const MAX_QUEUED_REFRESHES = 65_536
 /**
- * A batch has a fixed cost on both replicas, so the forwarder pauses for this long per batch that it has
- * sent. A request that finds it idle is sent at once.
+ * A batch has a fixed cost on both replicas, so the forwarder pauses for this long per small batch that it
+ * has sent. A request that finds it idle is sent at once.
  */
 const PAUSE_PER_BATCH_MS = 6
 const MAX_PAUSE_MS = 12

@@ -27,6 +27,7 @@ export const RESPONSES = 7
 
 const HEADER_BYTES = 12
 const INITIAL_BUFFER_BYTES = 128 * 1024
+const MAX_REUSED_BYTES = 512 * 1024
 /** A link is closed if more output than this waits for the other side to read it. */
 const MAX_QUEUED_BYTES = 2 * MAX_MESSAGE_BYTES
 
@@ -48,6 +49,7 @@ export class Link {
   private input = new Uint8Array(INITIAL_BUFFER_BYTES)
   private inputWords = new Int32Array(this.input.buffer)
   private inputBytes = 0
+  private output = Buffer.alloc(0)
   private isCorked = false
 
   constructor(connection: LinkConnection, handlers: LinkHandlers) {
@@ -74,13 +76,25 @@ export class Link {
     const { socket } = this.connection
     if (socket.writableLength > MAX_QUEUED_BYTES) this.close('the other replica does not read')
     if (socket.destroyed) return
-    const frame = Buffer.allocUnsafe(HEADER_BYTES + paddedLength(body.length))
+    const frame = this.frameBufferOf(HEADER_BYTES + paddedLength(body.length))
     frame.writeInt32LE(0, frame.length - 4)
     frame.writeInt32LE(body.length, 0)
     frame.writeInt32LE(kind, 4)
     frame.writeInt32LE(channelId, 8)
     frame.set(body, HEADER_BYTES)
     socket.write(frame)
+  }
+
+  /**
+   * Returns a buffer for the next frame, and reuses one if the socket has finished all writes. At tens of
+   * megabytes per second, a new buffer for each frame causes constant full garbage collections.
+   */
+  private frameBufferOf(bytes: number): Buffer {
+    if (this.connection.socket.writableLength > 0 || bytes > MAX_REUSED_BYTES)
+      return Buffer.allocUnsafe(bytes)
+    if (bytes > this.output.length)
+      this.output = Buffer.allocUnsafeSlow(Math.min(2 * bytes, MAX_REUSED_BYTES))
+    return this.output.subarray(0, bytes)
   }
 
   sendWords(kind: number, words: Int32Array, count = words.length): void {
@@ -98,7 +112,8 @@ export class Link {
     })
   }
 
-  private receive(bytes: Uint8Array): void {
+  /** Handles input, which is copied. Call it only for a socket that emits no `data` events. */
+  receive(bytes: Uint8Array): void {
     if (this.inputBytes + bytes.length > this.input.length)
       this.resizeInput(2 * (this.inputBytes + bytes.length))
     const { input, inputWords } = this

@@ -25,6 +25,7 @@ const SUSPECT_AFTER_MS = 1500
 const DEAD_AFTER_MS = 6000
 /** Maximum time that a new channel waits for a link. */
 const CHANNEL_CONNECT_TIMEOUT_MS = 3000
+const READ_BUFFER_BYTES = 64 * 1024
 const MAX_WAITING_CHANNELS = 16_384
 /** A link to an address outside the routing table is closed after this long without channels. */
 const UNUSED_LINK_TIMEOUT_MS = 30_000
@@ -82,6 +83,8 @@ export class ShardLinks {
   private readonly timer = setInterval(() => this.maintainLinks(), PING_INTERVAL_MS).unref()
   private lastMaintenanceMs = monotonicMs()
   private lastLinkNumber = 0
+  /** All dialed links read into this buffer, so that forwarded responses create no garbage. */
+  private readBuffer: Uint8Array | null = null
   /**
    * Each process keeps to one replica per shard, so that its clients read their own writes. Processes choose
    * independently, which spreads the load.
@@ -232,9 +235,17 @@ export class ShardLinks {
     replica.linkNumber = linkNumber
     replica.lastHeardMs = replica.lastUsedMs = monotonicMs()
     replica.lastError = 'it belongs to another deployment, or runs a version without sharding'
+    let link: Link | null = null
+    const buffer = (this.readBuffer ??= new Uint8Array(READ_BUFFER_BYTES))
+    const callback = (length: number): boolean => {
+      link?.receive(buffer.subarray(0, length))
+      return true
+    }
     replica.socket = dial(
-      { route, security },
-      (socket) => this.openLink(replica, socket),
+      { route, security, onread: { buffer, callback } },
+      (socket) => {
+        link = this.openLink(replica, socket)
+      },
       (failure) => {
         replica.lastError = failure.message
         replica.dialRouteIndex = Math.max(0, nextRouteIndex(dialRoutes, replica.dialRouteIndex, failure))
@@ -250,7 +261,7 @@ export class ShardLinks {
     })
   }
 
-  private openLink(replica: RemoteReplica, socket: Socket): void {
+  private openLink(replica: RemoteReplica, socket: Socket): Link {
     const { routes, onResponses } = this.options
     const events = { onFrame: () => undefined, onClosed: () => {} }
     const connection = new FramedConnection(socket, 4096, newTrafficCounters(), monotonicMs, events)
@@ -269,7 +280,7 @@ export class ShardLinks {
       replica.link = link
       this.routeWaitingChannels(replica.lastHeardMs)
     }
-    new Link(connection, { onFrame, onChannel: (_, channel) => channel.close() })
+    return new Link(connection, { onFrame, onChannel: (_, channel) => channel.close() })
   }
 
   close(): void {
