@@ -2,7 +2,7 @@
 // closed.
 
 import { useState } from 'preact/hooks'
-import { ConfirmButton } from '../components/dialogs/confirm-button.tsx'
+import { ConfirmButton } from '../components/confirm-button.tsx'
 import { formatDuration } from '../model/format.ts'
 import { OutageWarning } from './health.tsx'
 import { callClusterApi, reportOutcome } from './state/api.ts'

@@ -1,8 +1,8 @@
 // Lists, creates and revokes the passkeys of a private tracker.
 
 import { useEffect, useState } from 'preact/hooks'
+import { ConfirmButton } from '../components/confirm-button.tsx'
 import { CopyButton } from '../components/copy-button.tsx'
-import { ConfirmButton } from '../components/dialogs/confirm-button.tsx'
 import { AddField } from '../components/forms/fields.tsx'
 import { announceUrlWithPasskey } from '../model/cluster.ts'
 import { formatBytes, formatDate, formatDuration } from '../model/format.ts'

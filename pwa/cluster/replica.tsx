@@ -1,7 +1,7 @@
 // One replica's configuration and actions, including fault injection.
 
 import { useRef, useState } from 'preact/hooks'
-import { ConfirmButton } from '../components/dialogs/confirm-button.tsx'
+import { ConfirmButton } from '../components/confirm-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import type { Instance } from '../model/cluster.ts'
 import { formatBytes, formatDuration } from '../model/format.ts'

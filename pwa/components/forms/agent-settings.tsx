@@ -6,7 +6,7 @@ import { useState } from 'preact/hooks'
 import { lazyMessages, withAgentOptionNames } from '../../state/lazy-messages.ts'
 import { send, showCommandError } from '../../state/outbox.ts'
 import { categories, groupCounts } from '../../state/store.ts'
-import { ConfirmButton } from '../dialogs/confirm-button.tsx'
+import { ConfirmButton } from '../confirm-button.tsx'
 import { AddField, ChoiceField, useFolderPicker, ValueField } from './fields.tsx'
 
 /** `set` rejects with the agent's error. */

@@ -2,8 +2,8 @@
 
 import type { ComponentChildren } from 'preact'
 import { useRef } from 'preact/hooks'
-import { messages } from '../../state/preferences.ts'
-import { Icon, type IconName } from '../icon.tsx'
+import { messages } from '../state/preferences.ts'
+import { Icon, type IconName } from './icon.tsx'
 
 type Props = {
   readonly icon: IconName
