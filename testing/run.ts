@@ -116,6 +116,9 @@ await Promise.all([
   runFiles(sharedProcessFiles.slice(0, 1), {
     execArgv: ['--test', '--test-isolation=none'],
     argv: sharedProcessFiles.slice(1),
+    // The tests allocate thousands of large swarm tables and write little of each. Without a fixed threshold,
+    // glibc serves them from its heap and zero-fills them, which makes over 10 GB resident.
+    env: { ...process.env, MALLOC_MMAP_THRESHOLD_: '131072' },
   }),
   runFiles(
     testFiles.filter((path) => !sharedProcessFiles.includes(path)),
