@@ -1,7 +1,7 @@
-// Loads the compiled core from raft.wasm.br. Compression shrinks the committed file from 9 MB to 1.5 MB and
-// costs about 30 ms at startup. Node has supported Brotli since version 12.
+// Loads the compiled core from raft.wasm.zst. Compression shrinks the committed file from 9 MB to 1.7 MB and
+// costs about 20 ms at startup. Node.js has supported Zstandard since version 22.15.
 import { readFileSync } from 'node:fs'
-import { brotliDecompressSync } from 'node:zlib'
+import { zstdDecompressSync } from 'node:zlib'
 import { type WasmModule, webAssembly } from './webassembly.ts'
 
 /** More than the size of the module, so that it is decompressed into one buffer instead of many. */
@@ -9,7 +9,7 @@ const OUTPUT_BUFFER_BYTES = 12 * 1024 * 1024
 
 /** Returns the decompressed WebAssembly module. */
 export const readWasmBytes = (): Uint8Array =>
-  brotliDecompressSync(readFileSync(new URL('./raft.wasm.br', import.meta.url)), {
+  zstdDecompressSync(readFileSync(new URL('./raft.wasm.zst', import.meta.url)), {
     chunkSize: OUTPUT_BUFFER_BYTES,
   })
 

@@ -12,7 +12,7 @@ import { fileURLToPath } from 'node:url'
 const packageDir = dirname(fileURLToPath(import.meta.url))
 /** Entry points of the package. Their imports are compiled with them. */
 const ENTRY_POINTS = ['core.ts', 'message.ts']
-const COPIED_FILES = ['raft.wasm.br', 'README.md', 'LICENSE', 'NOTICE', 'licenses']
+const COPIED_FILES = ['raft.wasm.zst', 'README.md', 'LICENSE', 'NOTICE', 'licenses']
 
 const compileToFolder = (folder: string): void => {
   const compiler = join(dirname(createRequire(import.meta.url).resolve('typescript/package.json')), 'bin/tsc')
@@ -51,7 +51,7 @@ const buildPackageJson = (): object => {
     license,
     type,
     keywords: ['raft', 'consensus', 'replication', 'etcd', 'wasm'],
-    engines: { node: '>=20' },
+    engines: { node: '>=22.15' },
     sideEffects: false,
     exports: {
       '.': { types: './core.d.ts', default: './core.js' },

@@ -17,12 +17,28 @@ const OPTIONAL_PACKAGES = ['bufferutil', 'utf-8-validate']
 /** Inputs besides the project's modules. The lock files stand for all installed packages. */
 const OTHER_INPUTS = ['tools/bundle.ts', 'package-lock.json', 'node_modules/.package-lock.json']
 
+const BUILTIN_IMPORT_PATTERN = /^import (?:\* as )?(\{.*\}|[\w$]+) from ("node:[\w/]+");$/gm
+
+/**
+ * Replaces the imports of built-in modules with `process.getBuiltinModule`. An `import` reads every export of
+ * the module, and some are getters that load further modules, such as all streams for `node:fs`.
+ */
+const directBuiltins: Plugin = {
+  name: 'direct-builtins',
+  renderChunk: (code) =>
+    code.replace(
+      BUILTIN_IMPORT_PATTERN,
+      (_, names: string, id) => `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${id});`,
+    ),
+}
+
 export const EXTERNAL_PACKAGES = [...NATIVE_PACKAGES, ...OPTIONAL_PACKAGES]
 export const OUTPUT_OPTIONS: OutputOptions = {
   entryFileNames: '[name].mjs',
   chunkFileNames: '_[name].mjs',
   // V8 keeps the source text in memory, at two bytes per character unless it is all Latin-1.
   comments: false,
+  plugins: [directBuiltins],
   minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
 }
 

@@ -73,7 +73,7 @@ function thirdPartyNotices({ modulesByPackage }: ReleaseBundle): string {
     [`${'='.repeat(80)}\n${title}`, ...texts].join('\n\n')
   const raftFiles = ['raft/NOTICE', 'raft/licenses'].flatMap((path) => fileEntriesAt(ROOT, path))
   const raft = section(
-    'raft/raft.wasm.br',
+    'raft/raft.wasm.zst',
     raftFiles.map(({ path }) => readText(join(ROOT, path))),
   )
   const packages = [...modulesByPackage].map(([folder, modules]) => {
