@@ -22,18 +22,22 @@ class Fixture {
   /** Number of messages that may still be processed in this iteration. */
   remainingMessageBudget = Number.POSITIVE_INFINITY
   private deferredTasks: { runTimeSlice(): void }[] = []
-  readonly sockets = new WebSockets({
-    counts: this.counts,
-    maxMessageBytes: 1024,
-    now: () => this.nowMs,
-    onMessage: (client, text, _nowMs, arrivedAtMs) => {
-      this.arrivalTimesMs.push(arrivedAtMs)
-      if (!this.clients.includes(client)) this.clients.push(client)
-      this.receivedMessages.push(text)
-    },
-    onClientClosed: () => this.closedCount++,
-  })
+  readonly sockets: WebSockets
   readonly server = createServer()
+
+  constructor(maxMessageBytes = 1024) {
+    this.sockets = new WebSockets({
+      counts: this.counts,
+      maxMessageBytes,
+      now: () => this.nowMs,
+      onMessage: (client, text, _nowMs, arrivedAtMs) => {
+        this.arrivalTimesMs.push(arrivedAtMs)
+        if (!this.clients.includes(client)) this.clients.push(client)
+        this.receivedMessages.push(text)
+      },
+      onClientClosed: () => this.closedCount++,
+    })
+  }
 
   async listen(t: TestContext): Promise<void> {
     this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
@@ -171,6 +175,31 @@ test('stops sending to a client that does not read, and closes it after a timeou
   await w.waitUntil(() => w.closedCount === 1)
   assert.deepEqual([w.counts.closedSlowReader, client.isClosed, client.send('more')], [1, true, false])
   socket.terminate()
+})
+
+test('incomplete messages count against the input limit, and complete ones no longer do', async (t) => {
+  const overHalfOfLimit = Buffer.alloc(33 * 1024 * 1024)
+  const w = new Fixture(overHalfOfLimit.length)
+  await w.listen(t)
+  const send = async (fin: boolean): Promise<WebSocket> => {
+    const socket = await w.connectClient()
+    socket.send(overHalfOfLimit, { fin })
+    // The server reads the ping after the data.
+    socket.ping()
+    await once(socket, 'pong')
+    w.advanceSeconds(1)
+    return socket
+  }
+  const complete = await send(true)
+  await send(false)
+  assert.equal(w.counts.closedProtocolError, 0)
+  await send(false)
+  assert.equal(w.counts.closedProtocolError, 2)
+  await w.waitUntil(() => w.closedCount === 2)
+  assert.equal(complete.readyState, complete.OPEN)
+  // The bytes of the closed clients were released.
+  await send(false)
+  assert.equal(w.counts.closedProtocolError, 2)
 })
 
 test('throttles a burst of messages without losing any', async (t) => {

@@ -37,8 +37,8 @@ const IDLE_TIMEOUT_MS = 60_000
  */
 const MAX_CLIENT_MESSAGES_PER_TICK = 64
 /**
- * Maximum number of bytes of unprocessed messages over all clients. Above it, clients with more than an
- * equal share are disconnected.
+ * Maximum number of bytes of incomplete and unprocessed messages over all clients. Above it, clients with
+ * more than an equal share are disconnected.
  */
 const MAX_TOTAL_QUEUED_INPUT_BYTES = 64 * 1024 * 1024
 /** Estimated memory overhead per queued message, in bytes. */
@@ -118,10 +118,17 @@ export class WebSockets {
     const request = { method, url: path, headers } as unknown as IncomingMessage
     if (this.stopping) socket.destroy()
     else
-      this.server.handleUpgrade(request, socket, rest, (webSocket) => this.onOpen(webSocket, passkey, share))
+      this.server.handleUpgrade(request, socket, rest, (webSocket) =>
+        this.onOpen(webSocket, socket, passkey, share),
+      )
   }
 
-  private onOpen(webSocket: WebSocket, passkey: string | null, share: AddressWorkBudget): void {
+  private onOpen(
+    webSocket: WebSocket,
+    socket: Duplex,
+    passkey: string | null,
+    share: AddressWorkBudget,
+  ): void {
     const { counts, now } = this.options
     counts.sockets++
     const client = new WebSocketClient(webSocket, this.options, share, this.bufferTotals, now())
@@ -131,6 +138,8 @@ export class WebSockets {
       client.credential.parsePasskeyText(passkey, 0, passkey.length)
     }
     this.clients.add(client)
+    // `ws` does not report how much it has buffered. This listener must run before that of `ws`.
+    socket.prependListener('data', (chunk: Buffer) => client.onBytesReceived(chunk.length))
     webSocket.once('close', () => {
       this.clients.delete(client)
       client.onClosed()
@@ -175,6 +184,7 @@ class WebSocketClient implements Client {
   private readonly allClientsBufferTotals: BufferTotals
   /** Received messages that wait until the client's address has work budget again. */
   private queuedInputMessages: { readonly data: Buffer; readonly arrivedAtMs: number }[] = []
+  /** Bytes of those messages, and of received data that is not a complete message yet. */
   private queuedInputBytes = 0
   private lastCheckedMs: number
   /**
@@ -212,13 +222,19 @@ class WebSocketClient implements Client {
     totals.clientCount++
     this.lastReceivedMs = this.lastMessageMs = this.lastPingMs = this.lastCheckedMs = nowMs
     webSocket.on('message', (data: RawData) => this.onMessage(data))
+    webSocket.on('ping', (payload) => this.countQueuedInput(-frameBytesOf(payload)))
     webSocket.on('pong', (payload) => {
+      this.countQueuedInput(-frameBytesOf(payload))
       if (payload.toString() === this.stallPingPayload) this.stalledAtMs = Number.POSITIVE_INFINITY
       this.lastReceivedMs = options.now()
     })
     webSocket.on('error', () => {
       options.counts.closedProtocolError++
     })
+  }
+
+  onBytesReceived(bytes: number): void {
+    this.countQueuedInput(bytes)
   }
 
   private onMessage(data: RawData): void {
@@ -228,18 +244,21 @@ class WebSocketClient implements Client {
     this.messagesThisTick++
     const arrivedAtMs = Math.min(this.lastReceivedMs, this.stalledAtMs)
     this.queuedInputMessages.push({ data: data as Buffer, arrivedAtMs })
-    this.countQueuedInput(estimatedQueuedBytes(data as Buffer))
-    const { queuedInputBytes, clientCount } = this.allClientsBufferTotals
+    this.countQueuedInput(estimatedQueuedBytes(data as Buffer) - frameBytesOf(data as Buffer))
     if (this.queuedInputMessages.length === 1) this.runTimeSlice()
-    else if (
-      !fitsBufferLimit(this.queuedInputBytes, queuedInputBytes, MAX_TOTAL_QUEUED_INPUT_BYTES, clientCount)
-    ) {
-      this.options.counts.closedProtocolError++
-      this.terminate()
-    }
+    else this.enforceInputLimit()
+  }
+
+  private enforceInputLimit(): void {
+    const { queuedInputBytes, clientCount } = this.allClientsBufferTotals
+    if (fitsBufferLimit(this.queuedInputBytes, queuedInputBytes, MAX_TOTAL_QUEUED_INPUT_BYTES, clientCount))
+      return
+    this.options.counts.closedProtocolError++
+    this.terminate()
   }
 
   private countQueuedInput(bytes: number): void {
+    if (this.isClosed) return
     this.queuedInputBytes += bytes
     this.allClientsBufferTotals.queuedInputBytes += bytes
   }
@@ -309,6 +328,8 @@ class WebSocketClient implements Client {
   }
 
   runPeriodicChecks(nowMs: number): void {
+    // Checking on arrival instead would close a client whose message merely comes in two segments.
+    if (!this.isTerminating) this.enforceInputLimit()
     if (this.isTerminating) return
     this.detectStall(nowMs)
     this.lastCheckedMs = nowMs
@@ -344,11 +365,11 @@ class WebSocketClient implements Client {
 
   /** Releases the client's buffers after its socket has closed. */
   onClosed(): void {
+    this.countQueuedInput(-this.queuedInputBytes)
     this.isClosed = true
     this.allClientsBufferTotals.clientCount--
     this.allClientsBufferTotals.unsentOutputBytes -= this.unsentBytes
     this.unsentBytes = 0
-    this.countQueuedInput(-this.queuedInputBytes)
     this.queuedInputMessages = []
   }
 
@@ -363,3 +384,9 @@ class WebSocketClient implements Client {
 }
 
 const estimatedQueuedBytes = (message: Buffer): number => message.length + MESSAGE_OVERHEAD_BYTES
+
+/**
+ * Returns the size of one masked frame with this payload (RFC 6455, section 5.2). The additional headers of a
+ * fragmented message stay counted as input until the connection closes.
+ */
+const frameBytesOf = ({ length }: Buffer): number => length + (length < 126 ? 6 : length < 65_536 ? 8 : 14)
