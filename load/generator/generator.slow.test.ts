@@ -118,7 +118,10 @@ const MISBEHAVIORS: readonly (readonly [Misbehavior, ViolationKind])[] = [
 ]
 for (const [lie, kind] of MISBEHAVIORS)
   test(`counts ${kind} when the tracker misbehaves (${lie})`, async () => {
-    const result = await runAgainst(lie, '127.0.0.1', 'auto')
+    let result: RunResult
+    // On a busy machine, a run can end before the tracker has sent enough responses to misbehave.
+    do result = await runAgainst(lie, '127.0.0.1', 'auto')
+    while (result.tally[kind] === 0 && result.responses < 20)
     assert.ok(result.tally[kind] > 0, `${kind} was not counted`)
   })
 
