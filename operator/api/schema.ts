@@ -134,7 +134,7 @@ export function applyDefaults<S extends ObjectSchema>(
   for (const [name, entry] of Object.entries(schema.entries)) {
     const field = result[name] ?? v.getDefault(entry)
     if (field === undefined) continue
-    const inner = 'wrapped' in entry ? entry.wrapped : entry
+    const inner = 'wrapped' in entry ? (entry.wrapped as Schema) : entry
     result[name] = 'entries' in inner ? applyDefaults(inner as ObjectSchema, field as object) : field
   }
   return result as DefaultedValueOf<S>
