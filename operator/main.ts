@@ -70,6 +70,7 @@ const JOB_SUBCOMMAND_LOADERS: Readonly<Record<string, () => Promise<(args: strin
 async function runOperator(config: OperatorConfig): Promise<number> {
   const log = openLogger({ level: config.logLevel, format: 'json', name: 'operator' })
   const stop = new AbortController()
+  const whenStopping = once(stop.signal, 'abort')
   const stopReason = stopOnSignals(stop, log)
   let kube: KubeClient
   try {
@@ -103,7 +104,7 @@ async function runOperator(config: OperatorConfig): Promise<number> {
   log.info({ version: readOperatorVersion(), server: kube.serverUrl, namespaces }, 'started')
 
   const watching = api.runWatches(stop.signal)
-  await Promise.race([api.whenSynced, once(stop.signal, 'abort')])
+  await Promise.race([api.whenSynced, whenStopping])
   const { context, lists } = createReconcileContext(api, config.imageRepository)
   const torrents = createTorrentsContext(api, kube, config, log)
   const startReconciling = (): Promise<void> => {
@@ -152,6 +153,8 @@ const runWhileLeader = async (
   log: Logger,
   startReconciling: () => Promise<void>,
 ): Promise<number> => {
+  // A signal may have arrived while the caches were syncing.
+  if (stop.signal.aborted) return OK
   const namespace = leaseNamespaceOf(config, kube)
   const holderIdentity = `${hostname()}_${randomBytes(4).toString('hex')}`
   const released = new AbortController()
