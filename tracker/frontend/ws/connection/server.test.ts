@@ -194,12 +194,20 @@ test('incomplete messages count against the input limit, and complete ones no lo
   await send(false)
   assert.equal(w.counts.closedProtocolError, 0)
   await send(false)
-  assert.equal(w.counts.closedProtocolError, 2)
-  await w.waitUntil(() => w.closedCount === 2)
-  assert.equal(complete.readyState, complete.OPEN)
-  // The bytes of the closed clients were released.
-  await send(false)
-  assert.equal(w.counts.closedProtocolError, 2)
+  // Closing one of the two clients brings the total below the limit.
+  assert.equal(w.counts.closedProtocolError, 1)
+  await w.waitUntil(() => w.closedCount === 1)
+  w.advanceSeconds(1)
+  assert.deepEqual([w.counts.closedProtocolError, complete.readyState], [1, complete.OPEN])
+})
+
+test('closes a client that splits a message into very many fragments', async (t) => {
+  const w = new Fixture()
+  await w.listen(t)
+  const socket = await w.connectClient()
+  for (const count of [16, 17]) for (let i = 1; i <= count; i++) socket.send('x', { fin: i === count })
+  await w.waitUntil(() => w.closedCount === 1 || w.receivedMessages.length === 3)
+  assert.deepEqual(w.receivedMessages, ['hello', 'x'.repeat(16)])
 })
 
 test('throttles a burst of messages without losing any', async (t) => {

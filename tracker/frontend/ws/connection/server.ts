@@ -48,6 +48,16 @@ const CLOSE_TIMEOUT_MS = 1000
 /** Close code 1001, Going Away (RFC 6455, section 7.4.1). */
 const GOING_AWAY = 1001
 
+/**
+ * Returns the options of `ws` that limit a message's size, its frames and its TCP segments. Each frame or
+ * segment takes about 300 bytes of memory, however little data it has. Full segments have at least 536 bytes.
+ */
+export const messageLimits = (maxBytes: number) => ({
+  maxPayload: maxBytes,
+  maxFragments: 16,
+  maxBufferedChunks: 16 + Math.ceil(maxBytes / 536),
+})
+
 export type Handshake = {
   readonly method: string
   readonly path: string
@@ -97,7 +107,7 @@ export class WebSockets {
       perMessageDeflate: false,
       // Emit at most one message per client and event loop iteration. The rest stays unparsed in the buffer.
       allowSynchronousEvents: false,
-      maxPayload: options.maxMessageBytes,
+      ...messageLimits(options.maxMessageBytes),
     })
   }
 
@@ -186,6 +196,11 @@ class WebSocketClient implements Client {
   private queuedInputMessages: { readonly data: Buffer; readonly arrivedAtMs: number }[] = []
   /** Bytes of those messages, and of received data that is not a complete message yet. */
   private queuedInputBytes = 0
+  /**
+   * Bytes of the pings and pongs since the last message. They count as input until the next message, because a
+   * fragment keeps the whole buffer in which it arrived.
+   */
+  private controlFrameBytes = 0
   private lastCheckedMs: number
   /**
    * Start of a stall of this process whose buffered messages are still being read, or Infinity. They end with
@@ -222,9 +237,9 @@ class WebSocketClient implements Client {
     totals.clientCount++
     this.lastReceivedMs = this.lastMessageMs = this.lastPingMs = this.lastCheckedMs = nowMs
     webSocket.on('message', (data: RawData) => this.onMessage(data))
-    webSocket.on('ping', (payload) => this.countQueuedInput(-frameBytesOf(payload)))
+    webSocket.on('ping', (payload) => (this.controlFrameBytes += frameBytesOf(payload)))
     webSocket.on('pong', (payload) => {
-      this.countQueuedInput(-frameBytesOf(payload))
+      this.controlFrameBytes += frameBytesOf(payload)
       if (payload.toString() === this.stallPingPayload) this.stalledAtMs = Number.POSITIVE_INFINITY
       this.lastReceivedMs = options.now()
     })
@@ -244,7 +259,9 @@ class WebSocketClient implements Client {
     this.messagesThisTick++
     const arrivedAtMs = Math.min(this.lastReceivedMs, this.stalledAtMs)
     this.queuedInputMessages.push({ data: data as Buffer, arrivedAtMs })
-    this.countQueuedInput(estimatedQueuedBytes(data as Buffer) - frameBytesOf(data as Buffer))
+    const parsedBytes = frameBytesOf(data as Buffer) + this.controlFrameBytes
+    this.controlFrameBytes = 0
+    this.countQueuedInput(estimatedQueuedBytes(data as Buffer) - parsedBytes)
     if (this.queuedInputMessages.length === 1) this.runTimeSlice()
     else this.enforceInputLimit()
   }
@@ -258,7 +275,7 @@ class WebSocketClient implements Client {
   }
 
   private countQueuedInput(bytes: number): void {
-    if (this.isClosed) return
+    if (this.isClosed || this.isTerminating) return
     this.queuedInputBytes += bytes
     this.allClientsBufferTotals.queuedInputBytes += bytes
   }
@@ -378,6 +395,8 @@ class WebSocketClient implements Client {
   }
 
   terminate(): void {
+    // Release the input at once, so that the same round of checks closes no more clients than necessary.
+    this.countQueuedInput(-this.queuedInputBytes)
     this.isTerminating = true
     this.webSocket.terminate()
   }

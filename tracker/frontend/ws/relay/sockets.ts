@@ -22,6 +22,7 @@ import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { addressKeyOf } from '../../http/common/scheduling.ts'
 import type { WebCounts } from '../connection/counters.ts'
 import type { AddressWorkBudget, Handshake } from '../connection/server.ts'
+import { messageLimits } from '../connection/server.ts'
 import { type AgentEndpoint, type ConnectedAgent, ConnectedAgents, parseTargetAgent } from './connections.ts'
 import { CrossReplicaAgentRelay } from './forwarding.ts'
 import { type AgentRelayShards, type ConnectToAgent, searchingAllShards } from './shards.ts'
@@ -75,7 +76,7 @@ export class AgentSockets {
     clientTracking: false,
     perMessageDeflate: false,
     allowSynchronousEvents: false,
-    maxPayload: MAX_RELAYED_BYTES,
+    ...messageLimits(MAX_RELAYED_BYTES),
     handleProtocols: (protocols) => (protocols.has(AGENT_PROTOCOL) ? AGENT_PROTOCOL : WEB_UI_PROTOCOL),
   })
   private readonly agents = new ConnectedAgents()
