@@ -118,10 +118,10 @@ const MISBEHAVIORS: readonly (readonly [Misbehavior, ViolationKind])[] = [
 ]
 for (const [lie, kind] of MISBEHAVIORS)
   test(`counts ${kind} when the tracker misbehaves (${lie})`, async () => {
-    let result: RunResult
+    let result = await runAgainst(lie, '127.0.0.1', 'auto')
     // On a busy machine, a run can end before the tracker has sent enough responses to misbehave.
-    do result = await runAgainst(lie, '127.0.0.1', 'auto')
-    while (result.tally[kind] === 0 && result.responses < 20)
+    for (let retry = 0; retry < 5 && result.tally[kind] === 0 && result.responses < 20; retry++)
+      result = await runAgainst(lie, '127.0.0.1', 'auto')
     assert.ok(result.tally[kind] > 0, `${kind} was not counted`)
   })
 

@@ -60,6 +60,8 @@ test('reports a queued command that fails after reconnecting', async ({ testbed 
   const page = await testbed.openPage(agent.url, PHONE)
   const pause = page.getByRole('button', { name: 'Pause: gone.bin' })
   await expect(pause).toBeVisible()
+  // Going offline while the service worker is being fetched would log an error.
+  await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
   await page.context().setOffline(true)
   await pause.click()
   await agent.run('remove', 'gone.bin')
