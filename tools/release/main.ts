@@ -30,10 +30,18 @@ export const FILE_NAMES = {
   charts: { skep: `chart-skep-${VERSION}.tgz`, 'skep-operator': `chart-skep-operator-${VERSION}.tgz` },
 }
 
+const ARCHIVE_PATHS = [
+  'bin/skep',
+  'packaging',
+  'SECURITY.md',
+  'charts/skep/files/alerts.yaml',
+  'charts/skep/files/dashboard.json',
+]
+
 /** Returns the files that the archive has in addition to the application. */
 const archiveExtras = (): Entry[] => [
   ...nodeFiles('node_modules/.bin/node', 'NODE-LICENSE'),
-  ...['bin/skep', 'packaging'].flatMap((path) => fileEntriesAt(ROOT, path)),
+  ...ARCHIVE_PATHS.flatMap((path) => fileEntriesAt(ROOT, path)),
   ...fileEntriesAt(ROOT, 'docs').filter(({ path }) => path.endsWith('.md')),
 ]
 

@@ -25,7 +25,7 @@ export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
     positionalArgs: [
       ['<names...>', 'host names or IP addresses; join several with commas to put them in one certificate'],
     ],
-    options: [['--out <folder>', 'Output directory. An existing CA in it is reused.']],
+    options: [['--out <folder>', 'Output directory (required). An existing CA in it is reused.']],
     configKeys: [],
     runsWithoutNetworkKey: () => true,
     run: runCerts,
