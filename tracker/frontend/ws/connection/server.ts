@@ -197,8 +197,8 @@ class WebSocketClient implements Client {
   /** Bytes of those messages, and of received data that is not a complete message yet. */
   private queuedInputBytes = 0
   /**
-   * Bytes of the pings and pongs since the last message. They count as input until the next message, because a
-   * fragment keeps the whole buffer in which it arrived.
+   * Bytes of the pings and pongs since the last message. They count as input until the next message, because
+   * a fragment keeps the whole buffer in which it arrived.
    */
   private controlFrameBytes = 0
   private lastCheckedMs: number
