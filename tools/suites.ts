@@ -46,7 +46,6 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
   },
   bench: {
     agent: ['File transfer speed, compared with other clients', 'load/bench/agent/main.ts'],
-    calls: ['CPU time per announce through the gRPC/Connect API', 'load/bench/calls/main.ts'],
     cluster: ['Replication cost and failover time', 'load/bench/cluster/main.ts'],
     dataset: ['Distribution of a Torrent resource to 16 agents', 'load/bench/dataset/main.ts'],
     engines: ['AF_XDP compared with sockets', 'load/bench/engines/main.ts'],
@@ -55,19 +54,12 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     footprint: ['Startup time, idle CPU and memory', 'load/bench/footprint/main.ts'],
     growth: ['Memory and throughput by table size', 'load/bench/growth/main.ts'],
     http: ['HTTP and WebSocket announces, compared with other trackers', 'load/bench/http/main.ts'],
-    k6: ['CPU time per announce in k6 and the bridge', 'load/bench/k6/main.ts'],
-    log: ['Synced appends per second to the Raft log', 'load/bench/log.ts'],
     passkeys: [
       'Passkey verification time, and UDP throughput with a million passkeys',
       'load/bench/passkeys.ts',
     ],
-    pwa: ['The web UI with 5,000 torrents', 'pwa/e2e/bench/main.ts'],
-    raft: ['Throughput and memory of the Raft core', 'load/bench/raft.ts'],
-    responses: ['CPU time per UDP response, without I/O', 'load/bench/responses.ts'],
     rivals: ['UDP throughput, compared with other trackers', 'load/bench/rivals/main.ts'],
     shards: ['The cost of forwarding, and capacity by number of shards', 'load/bench/shards/main.ts'],
-    transfer: ['Snapshot transfer to a new member', 'load/bench/transfer.ts'],
-    transport: ['CPU time and bytes of the replica transport', 'load/bench/transport.ts'],
     wan: ['The agent beside libtorrent on emulated home connections', 'load/bench/wan/main.ts'],
   },
   generate: {
