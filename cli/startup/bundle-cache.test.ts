@@ -1,11 +1,13 @@
 // Tests the bundle cache with the real entry point and bundler, on a small program in a temporary checkout.
 
 import assert from 'node:assert/strict'
-import { spawnSync } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import {
   cpSync,
   mkdirSync,
   mkdtempSync,
+  readdirSync,
   realpathSync,
   renameSync,
   rmSync,
@@ -15,11 +17,13 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { text } from 'node:stream/consumers'
+import { type TestContext, test } from 'node:test'
 
 const ROOT = join(import.meta.dirname, '../..')
 
-test('the bundle is used only while it matches the sources', (t) => {
+/** Creates a checkout whose program prints a value. With WAIT set, it loads the value after stdin ends. */
+function createCheckout(t: TestContext) {
   const root = realpathSync(mkdtempSync(join(tmpdir(), 'skep bundle #')))
   t.after(() => rmSync(root, { recursive: true }))
   for (const path of ['skep.ts', 'package.json', 'cli/startup', 'tools/bundle.ts'])
@@ -28,9 +32,14 @@ test('the bundle is used only while it matches the sources', (t) => {
   symlinkSync(join(ROOT, 'node_modules/rolldown'), join(root, 'node_modules/rolldown'), 'junction')
   writeFileSync(
     join(root, 'main.ts'),
-    `import { value } from './value.ts'
-    export const main = () =>
-      console.log(value, /skep-bundle/.test(new Error().stack!) ? 'bundle' : 'sources', import.meta.dirname)`,
+    `export async function main() {
+      if (process.env.WAIT) {
+        console.error('waiting')
+        await process.stdin.toArray()
+      }
+      const { value } = await import('./value.ts')
+      console.log(value, /skep-bundle/.test(new Error().stack!) ? 'bundle' : 'sources', import.meta.dirname)
+    }`,
   )
   const setValue = (code: string): void =>
     writeFileSync(join(root, 'value.ts'), `export const value = ${code}`)
@@ -40,6 +49,40 @@ test('the bundle is used only while it matches the sources', (t) => {
     const { stdout, stderr } = spawnSync(process.execPath, [join(root, 'skep.ts')], { env, encoding: 'utf8' })
     return (stdout + stderr).trim()
   }
+  return { root, setValue, run }
+}
+
+test('a bundle is kept while a process uses it, and deleted afterward', async (t) => {
+  const { root, setValue, run } = createCheckout(t)
+  const start = async (value: string) => {
+    setValue(value)
+    const env = { NODE_V8_COVERAGE: '', WAIT: '1' }
+    const child = spawn(process.execPath, [join(root, 'skep.ts')], { env })
+    t.after(() => child.kill())
+    await once(child.stderr, 'data')
+    return child
+  }
+  const running = await start('1')
+  const killed = await start('2')
+  killed.kill('SIGKILL')
+  await once(killed, 'exit')
+  for (const value of ['3', '4', '5']) {
+    setValue(value)
+    assert.equal(run(), `${value} bundle ${root}`)
+  }
+  running.stdin.end()
+  const [output] = await Promise.all([text(running.stdout), once(running, 'exit')])
+  assert.equal(output, `1 bundle ${root}\n`)
+
+  setValue('6')
+  run()
+  const cache = join(root, 'node_modules/.cache/skep-bundle')
+  assert.equal(readdirSync(cache).filter((name) => /^\d/.test(name)).length, 2)
+  assert.deepEqual(readdirSync(join(cache, 'users')), [])
+})
+
+test('the bundle is used only while it matches the sources', (t) => {
+  const { root, setValue, run } = createCheckout(t)
   setValue('1')
   assert.equal(run(), `1 bundle ${root}`)
   assert.equal(run({ NODE_DISABLE_COMPILE_CACHE: '1' }), `1 sources ${root}`)

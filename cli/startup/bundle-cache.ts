@@ -10,11 +10,11 @@ const fs = process.getBuiltinModule('node:fs')
 
 /** Paths relative to the root of the checkout. */
 const CACHE_DIR = 'node_modules/.cache/skep-bundle'
+/** Has an empty file `FOLDER PID PID_NAMESPACE` for each process that runs from a bundle. */
+const USERS_DIR = `${CACHE_DIR}/users`
 const BUNDLER_SCRIPT = 'tools/bundle.ts'
 const BUNDLER_PACKAGE = 'node_modules/rolldown'
 
-/** Bundles go into this many folders in turn, so a process that is still starting keeps its files. */
-const FOLDER_COUNT = 4
 const BUILD_TIMEOUT_MS = 60_000
 
 type Manifest = {
@@ -42,9 +42,14 @@ export function cachedBundleUrl(root: string): string | null {
     if (![BUNDLER_SCRIPT, BUNDLER_PACKAGE].every((path) => fs.existsSync(join(root, path)))) return null
     // A bundle refers to the checkout by relative paths, which a symbolic link would redirect.
     const cache = join(root, CACHE_DIR)
-    fs.mkdirSync(cache, { recursive: true })
+    fs.mkdirSync(join(root, USERS_DIR), { recursive: true })
     if (fs.realpathSync(cache) !== cache) return null
     const folder = upToDateFolderOf(root) ?? rebuild(root)
+    const user = join(root, USERS_DIR, `${folder} ${process.pid} ${pidNamespace()}`)
+    fs.writeFileSync(user, '')
+    process.once('exit', () => fs.rmSync(user, { force: true }))
+    // A build that has not seen this user may delete any bundle except the newest.
+    if (readManifest(root)?.folder !== folder) return null
     return pathToFileURL(entryPathOf(root, folder)).href
   } catch {
     return null
@@ -82,9 +87,8 @@ function rebuild(root: string): number {
     // Another process may have finished a build since the first check.
     const finishedFolder = upToDateFolderOf(root)
     if (finishedFolder !== null) return finishedFolder
-    const folder = ((readManifest(root)?.folder ?? -1) + 1) % FOLDER_COUNT
+    const folder = deleteUnusedBundles(root)
     const output = join(cache, String(folder))
-    fs.rmSync(output, { recursive: true, force: true })
     const stamps = process
       .getBuiltinModule('node:child_process')
       .execFileSync(process.execPath, [join(root, BUNDLER_SCRIPT), root, output], {
@@ -98,5 +102,35 @@ function rebuild(root: string): number {
     return folder
   } finally {
     fs.rmdirSync(lock)
+  }
+}
+
+/**
+ * Deletes all bundles except the newest and those of running processes, which load modules on demand.
+ * Returns the lowest free folder number, so that the compile cache sees few different paths.
+ */
+function deleteUnusedBundles(root: string): number {
+  const kept = new Set([readManifest(root)?.folder])
+  for (const user of fs.readdirSync(join(root, USERS_DIR))) {
+    const [folder, pid, namespace] = user.split(' ').map(Number)
+    // A process in another container cannot be checked from here.
+    if (namespace !== pidNamespace() || isRunning(pid!)) kept.add(folder)
+    else fs.rmSync(join(root, USERS_DIR, user), { force: true })
+  }
+  for (const name of fs.readdirSync(join(root, CACHE_DIR)))
+    if (/^\d+$/.test(name) && !kept.has(Number(name)))
+      fs.rmSync(join(root, CACHE_DIR, name), { recursive: true })
+  let free = 0
+  while (kept.has(free)) free++
+  return free
+}
+
+const pidNamespace = (): number => fs.statSync('/proc/self/ns/pid', { throwIfNoEntry: false })?.ino ?? 0
+
+function isRunning(pid: number): boolean {
+  try {
+    return process.kill(pid, 0)
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code !== 'ESRCH'
   }
 }
