@@ -1,22 +1,12 @@
 // Checks the links in all Markdown files.
 
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
-import { dirname, join, resolve } from 'node:path'
+import { dirname, join } from 'node:path'
 import { test } from 'node:test'
+import { projectFiles, ROOT } from './project-files.ts'
 
-const ROOT = resolve(import.meta.dirname, '..')
-const markdownPages = execFileSync(
-  'git',
-  ['ls-files', '--cached', '--others', '--exclude-standard', '*.md'],
-  {
-    cwd: ROOT,
-    encoding: 'utf8',
-  },
-)
-  .split('\n')
-  .filter((path) => path !== '' && existsSync(join(ROOT, path)))
+const markdownPages = projectFiles('**/*.md')
 
 const readProse = (path: string): string =>
   readFileSync(join(ROOT, path), 'utf8').replace(/^ *```[\s\S]*?^ *```/gm, '')
@@ -31,6 +21,7 @@ const anchorsOf = (path: string): string[] =>
   )
 
 test('relative links point to existing files', () => {
+  assert.ok(markdownPages.includes('docs/README.md'))
   const broken: string[] = []
   for (const page of markdownPages) {
     const text = readFileSync(join(ROOT, page), 'utf8')

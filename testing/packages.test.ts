@@ -1,11 +1,11 @@
 // Checks that a production install (`npm ci --omit=dev`) has every package that the shipped code imports.
 
 import assert from 'node:assert/strict'
-import { globSync, readFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
+import { projectFiles, ROOT } from './project-files.ts'
 
-const ROOT = resolve(import.meta.dirname, '..')
 /** Source files that ship. `UNSHIPPED_FILE_PATTERN` excludes tests, simulators and benchmarks among them. */
 const SHIPPED_FILE_GLOBS = [
   '{skep,main}.ts',
@@ -23,9 +23,7 @@ test('shipped code imports no development-only package', () => {
   }
   const missing: string[] = []
   let seen = 0
-  for (const path of globSync(SHIPPED_FILE_GLOBS, { cwd: ROOT }).filter(
-    (each) => !UNSHIPPED_FILE_PATTERN.test(each),
-  ))
+  for (const path of projectFiles(SHIPPED_FILE_GLOBS).filter((each) => !UNSHIPPED_FILE_PATTERN.test(each)))
     for (const [, name] of readFileSync(join(ROOT, path), 'utf8').matchAll(PACKAGE_IMPORT)) {
       const parts = name!.split('/').slice(0, name!.startsWith('@') ? 2 : 1)
       const found = packages[`node_modules/${parts.join('/')}`]

@@ -11,15 +11,15 @@ import { bareEnvironment } from './harness/environment.ts'
 const folder = mkdtempSync(join(tmpdir(), 'skep-runner-'))
 after(() => rmSync(folder, { recursive: true }))
 
-function runPath(path: string, env: Record<string, string> = {}): { status: number | null; stdout: string } {
-  const args = [join(import.meta.dirname, 'run.ts'), path]
+function runPath(path: string, env: Record<string, string> = {}, ...flags: string[]) {
+  const args = [join(import.meta.dirname, 'run.ts'), path, ...flags]
   return spawnSync(process.execPath, args, { encoding: 'utf8', env: bareEnvironment(env) })
 }
 
-function runSource(source: string, env: Record<string, string> = {}): ReturnType<typeof runPath> {
+function runSource(source: string, env: Record<string, string> = {}, ...flags: string[]) {
   const path = join(folder, 'sample.test.mjs')
   writeFileSync(path, `import { after, describe, test } from 'node:test'\n${source}`)
-  return runPath(path, env)
+  return runPath(path, env, ...flags)
 }
 
 for (const [what, source, counts] of [
@@ -56,6 +56,21 @@ for (const [what, source, message] of [
     assert.match(stdout, message)
     assert.equal(status, 1)
   })
+
+test('prints only failures and totals, unless --verbose is given', () => {
+  const passing = "test('passes', () => console.log('detail'))"
+  assert.match(runSource(passing).stdout, /^tests: 1 passed.*\n$/)
+  assert.match(runSource(passing, {}, '--verbose').stdout, /✔ passes/)
+  assert.match(runSource("test('fails', () => { throw new Error('why') })").stdout, /✖ fails.*Error: why/s)
+  assert.match(runSource("import 'not-installed'").stdout, /Cannot find package 'not-installed'/)
+})
+
+test('prints its help for --help and for an unknown option', () => {
+  assert.match(runPath('--help').stdout, /^Usage: npm test/)
+  const { status, stderr } = runPath('--fast')
+  assert.match(stderr, /--fast.*Usage: npm test/s)
+  assert.equal(status, 64)
+})
 
 test('fails if an argument selects nothing', () => {
   const { status, stdout } = runPath('no/such.test.ts')

@@ -5,15 +5,25 @@
 // The exit code is 1 if a test fails or nothing is selected. With CI=true, a skipped test fails too, unless
 // prerequisites.ts allows it.
 
-import { globSync, readFileSync, statSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { dirname, join, relative, resolve } from 'node:path'
 import { type RunOptions, run } from 'node:test'
 import { spec, type TestEvent } from 'node:test/reporters'
 import { parseArgs } from 'node:util'
 import { reportMissingPrerequisite } from './prerequisites.ts'
+import { projectFiles, ROOT } from './project-files.ts'
 
-const ROOT = join(import.meta.dirname, '..')
+const HELP = `Usage: npm test -- [OPTIONS] [FILE or FOLDER...]
+
+Runs the *.test.ts files, and prints the failures and the totals.
+
+  --slow         Run the *.slow.test.ts files instead.
+  -v, --verbose  Print every test, with its duration and output.
+  -h, --help     Show this help.
+
+REWRITE=1 updates the expected output of data-driven cases. With CI=true, a skipped test fails.
+Exit codes: 0 passed, 1 failed or nothing selected, 64 wrong usage.`
 const ISOLATING_MODULES =
   /^(node:(net|tls|http|http2|dgram|dns|child_process|worker_threads|cluster)|koffi|classic-level|pino)$/
 /** Matches static and dynamic imports, except `import type`. */
@@ -48,10 +58,26 @@ function canShareProcess(path: string, seen = new Set<string>()): boolean {
   )
 }
 
-function testFilesIn(folder: string, slow: boolean): string[] {
-  const exclude = (path: string): boolean => path.includes('node_modules')
-  const found = globSync(join(folder, '**/*.test.ts'), { cwd: ROOT, exclude })
-  return found.filter((path) => path.endsWith('.slow.test.ts') === slow).sort()
+const testFilesIn = (folder: string, slow: boolean): string[] =>
+  projectFiles(join(folder, '**/*.test.ts')).filter((path) => path.endsWith('.slow.test.ts') === slow)
+
+/** Passes on only the failures, each after what its process has printed. Shows progress on a terminal. */
+async function* onlyFailures(source: AsyncIterable<TestEvent>): AsyncIterable<TestEvent> {
+  const outputByFile = new Map<string, TestEvent[]>()
+  const outputOf = (file = ''): TestEvent[] => outputByFile.getOrInsert(resolve(ROOT, file), [])
+  for await (const event of source) {
+    const { type, data } = event
+    if (type === 'test:stdout' || type === 'test:stderr' || type === 'test:diagnostic')
+      outputOf(data.file).push(event)
+    else if (type === 'test:fail') yield* [...outputOf(data.file).splice(0), event]
+    if (process.stdout.isTTY) print(`${totals.passed} passed, ${totals.failed} failed\r`)
+  }
+}
+
+/** Writes to stdout, in place of the progress line. */
+function print(text: string): void {
+  if (process.stdout.isTTY) process.stdout.clearLine(1)
+  process.stdout.write(text)
 }
 
 function reportFailure(message: string): void {
@@ -87,7 +113,9 @@ async function runFiles(files: string[], options: RunOptions): Promise<void> {
       if (type !== 'test:diagnostic' || data.file !== undefined) yield event
     }
   }
-  for await (const text of events.compose(record).compose(new spec())) process.stdout.write(text)
+  const recorded = events.compose(record)
+  const shown = values.verbose ? recorded : recorded.compose(onlyFailures)
+  for await (const text of shown.compose(new spec())) print(text)
   clearTimeout(idle)
   // Each process sends a summary after its last test, and the run adds its own. node:test does not report a
   // process that calls `process.exit(0)` before that.
@@ -95,10 +123,27 @@ async function runFiles(files: string[], options: RunOptions): Promise<void> {
     reportFailure('a test process exited before all its tests had run; look for a call of process.exit')
 }
 
-const { values, positionals } = parseArgs({
-  options: { slow: { type: 'boolean', default: false } },
-  allowPositionals: true,
-})
+function parseCommandLine() {
+  try {
+    return parseArgs({
+      options: {
+        slow: { type: 'boolean', default: false },
+        verbose: { type: 'boolean', short: 'v' },
+        help: { type: 'boolean', short: 'h' },
+      },
+      allowPositionals: true,
+    })
+  } catch (error) {
+    console.error(`${(error as Error).message}\n\n${HELP}`)
+    process.exit(64)
+  }
+}
+
+const { values, positionals } = parseCommandLine()
+if (values.help) {
+  console.log(HELP)
+  process.exit(0)
+}
 // Share a compile cache, because the processes load mostly the same modules.
 process.env.NODE_COMPILE_CACHE ??= join(ROOT, 'node_modules/.cache/compiled')
 

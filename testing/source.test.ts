@@ -2,23 +2,17 @@
 // matches imports as they are written, so rules about the targets of relative imports are here.
 
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path/posix'
 import { test } from 'node:test'
-import { fileURLToPath } from 'node:url'
+import { projectFiles, ROOT } from './project-files.ts'
 
-const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const IMPORT_PATTERN = /(?:\bfrom\s+|\bimport\s*\(\s*|^import\s+)'((?:\.|@skep\/)[^'\n]+)'/gm
 const PURE_MODULE_PATTERN =
   /^(wire|tracker\/(swarm|ratelimit|shard\/(ring|state))|agent\/(torrent|peer\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
 
-const sourceFiles = execFileSync('git', ['ls-files', '-co', '--exclude-standard', '*.ts', '*.tsx'], {
-  cwd: ROOT,
-  encoding: 'utf8',
-})
-  .split('\n')
-  .filter((path) => path !== '' && !path.includes('/gen/') && existsSync(join(ROOT, path)))
+const sourceFiles = projectFiles(['**/*.{ts,tsx}', 'docs/.vitepress/**/*.ts'])
+  .filter((path) => !path.includes('/gen/'))
   .map((path) => ({ path, text: readFileSync(join(ROOT, path), 'utf8') }))
 
 /** The imports between our own files, including type imports. Imports by test files are left out. */
