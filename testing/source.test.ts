@@ -38,7 +38,7 @@ const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]
     topFolder(to) !== topFolder(from) &&
     !/^(load\/bench|pwa\/e2e)\//.test(from),
   'pure code imports only pure code': ({ from, to }) =>
-    PURE_MODULE_PATTERN.test(from) && !PURE_MODULE_PATTERN.test(to) && to !== 'cli/options/aliases.ts',
+    PURE_MODULE_PATTERN.test(from) && !PURE_MODULE_PATTERN.test(to),
   'replication does not import the swarm table': ({ from, to }) =>
     /^tracker\/replica\/(?!thread\/)/.test(from) && to.startsWith('tracker/swarm/'),
   'front ends do not import replication': ({ from, to }) =>

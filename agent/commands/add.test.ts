@@ -105,23 +105,18 @@ test('`skep agent add -` reads magnet links from standard input', async (t) => {
   assert.deepEqual([code, out], [OK, `${'1'.repeat(40)}\n${'2'.repeat(40)}\n`])
 })
 
-test('export --with-passkeys includes the passkey; the deprecated alias --with-tickets does too, and warns', async (t) => {
+test('export --with-passkeys includes the passkey', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const trackers = ['http://127.0.0.1:1/SECRET/announce']
   const { infoHash } = await client.request({ command: 'publish', path, trackers })
-  const exportWith = (flag: string): Promise<string[]> => {
-    const args = ['agent', 'export', infoHash, '-', flag, '--data-dir', join(baseDir, 'data')]
-    const child = spawn(process.execPath, [SKEP_ENTRY_PATH, ...args])
-    return Promise.all([text(child.stdout), text(child.stderr)])
-  }
-  const [current, deprecated] = await Promise.all(['--with-passkeys', '--with-tickets'].map(exportWith))
-  assert.match(current![0]!, /SECRET/)
-  assert.equal(current![1], '')
-  assert.equal(deprecated![0], current![0])
-  assert.match(deprecated![1]!, /--with-tickets is deprecated.*use --with-passkeys/)
+  const args = ['agent', 'export', infoHash, '-', '--with-passkeys', '--data-dir', join(baseDir, 'data')]
+  const child = spawn(process.execPath, [SKEP_ENTRY_PATH, ...args])
+  const [output, errors] = await Promise.all([text(child.stdout), text(child.stderr)])
+  assert.match(output, /SECRET/)
+  assert.equal(errors, '')
 })
 
 test('export overwrites an existing file with different content only with --force', async (t) => {

@@ -4,7 +4,6 @@
 import { type Command, newCommand } from '@skep/cli/command.ts'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
-import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
 import { type AgentClient, AgentError } from './connection.ts'
@@ -78,7 +77,6 @@ function registerSubcommand(program: Command, subcommand: Subcommand): Command {
       command.option(flags.replace('...', ''), `${text} Can be repeated.`, collectRepeatedOption)
     else command.option(flags, text)
   if (subcommand.extraHelpText !== undefined) command.addHelpText('after', `\n${subcommand.extraHelpText}`)
-  addFlagAliases(command, ALIASES.agent)
   return addConnectionOptions(command)
     .option('--json', 'Print JSON.')
     .exitOverride()
@@ -97,7 +95,6 @@ async function runSubcommand(
   command: Command,
   positionals: readonly string[],
 ): Promise<number> {
-  for (const warning of flagWarnings(command)) printErrorLines(warning)
   const options = command.opts()
   const json = options.json === true
   const print = (text: string): void => void process.stdout.write(`${text}\n`)

@@ -6,14 +6,7 @@ import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import type {
-  FilePriority,
-  KeptFile,
-  KeptFiles,
-  PeerPriority,
-  Removed,
-  TorrentRow,
-} from '@skep/wire/agent/control.ts'
+import type { FilePriority, KeptFile, KeptFiles, PeerPriority, TorrentRow } from '@skep/wire/agent/control.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
 import { type CommandContext, printJson, resolvePathForAgent, type Subcommand } from './subcommand.ts'
@@ -150,8 +143,7 @@ async function runRemoveCommand(context: CommandContext, ...args: string[]): Pro
   if (adopted && !data) throw new UsageError('--adopted deletes files, so it also needs --data')
   const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
   const torrents = selected.map(({ infoHash }) => infoHash)
-  // Agents up to version 0.4.0 return null as the result of `remove`.
-  const result: Removed | null =
+  const result =
     torrents.length === 0
       ? null
       : await client.request({ command: 'remove', torrents, data, ...(adopted && { adopted }) })

@@ -1,9 +1,8 @@
 // The read-only commands `skep agent list`, `show`, `network` and `media`.
 
 import { UsageError } from '@skep/cli/command.ts'
-import { OK, USAGE } from '@skep/cli/exit-codes.ts'
+import { OK } from '@skep/cli/exit-codes.ts'
 import type { ListResult } from '@skep/wire/agent/control.ts'
-import { AgentError } from './connection.ts'
 import { formatAgentSummary, formatProgressLine, formatTorrentDetails, formatTorrentTable } from './format.ts'
 import { formatReachability } from './reachability.ts'
 import { selectFiles, selectTorrent } from './selectors.ts'
@@ -82,16 +81,11 @@ async function runListCommand(context: CommandContext): Promise<number> {
 async function runShowCommand(context: CommandContext, arg = ''): Promise<number> {
   const { torrents } = await context.client.request({ command: 'list' })
   const torrent = selectTorrent(arg, torrents)
-  const show = { command: 'show', torrent: torrent.infoHash } as const
-  const parts = ['files', 'peers', 'pieces', 'trackers'] as const
-  const details = await context.client
-    .request({ ...show, parts: [...parts, 'log', 'info'] })
-    .catch((error) => {
-      // Agents up to 0.4.0 have no event log and reject a request for it, so retry without the newer parts.
-      if (error instanceof AgentError && error.exitCode === USAGE)
-        return context.client.request({ ...show, parts: [...parts] })
-      throw error
-    })
+  const details = await context.client.request({
+    command: 'show',
+    torrent: torrent.infoHash,
+    parts: ['files', 'peers', 'pieces', 'trackers', 'log', 'info'],
+  })
   // The peer list in `details` replaces the peer count in `torrent`.
   if (context.json) printJson(context, { ...torrent, ...details })
   else context.print(formatTorrentDetails(torrent, details))

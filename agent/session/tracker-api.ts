@@ -107,8 +107,7 @@ async function callTrackerApi(
   method: string,
   request: object,
 ): Promise<number | string> {
-  // Send the passkey as `ticket`: trackers up to 0.4.0 know only that field name, and newer ones accept it.
-  const credentials = passkey === null ? {} : { ticket: passkey }
+  const credentials = passkey === null ? {} : { passkey }
   const body = Buffer.from(
     JSON.stringify({ ...request, ...credentials, peerId: peerManager.peerId.toBase64() }),
   )

@@ -4,7 +4,6 @@
 import { readFileSync } from 'node:fs'
 import { addHelpAllFlag, type Command, Flag, UsageError } from '../command.ts'
 import { describeFileError } from '../errors.ts'
-import { addFlagAliases, flagWarnings } from './aliases.ts'
 import {
   type ConfigFileText,
   MAX_CONFIG_FILE_BYTES,
@@ -51,7 +50,7 @@ export function addFlags<C>(
       ),
     )
   if (advanced.length > 0) addHelpAllFlag(command, advanced)
-  return addFlagAliases(command, table.aliases ?? {})
+  return command
 }
 
 const formatLimitsSentence = (limits: string): string => `${limits[0]!.toUpperCase()}${limits.slice(1)}.`
@@ -60,8 +59,6 @@ export type ResolvedConfig<C> = {
   readonly config: C
   readonly sources: Sources<C>
   readonly file: string | null
-  /** One message for each deprecated flag, variable, key or value. The caller logs or prints them. */
-  readonly warnings: readonly string[]
   /** The text to print if `--print-config` was given, otherwise null. */
   readonly configText: string | null
   /** Recomputes the configuration with the given runtime overrides on top. */
@@ -90,7 +87,7 @@ export function resolveConfig<C>(
     path === undefined || path === '' ? null : { path, text: readConfigFile(path, `--config ${path}`) }
   const withOverrides = (overrides: ConfigFileText | null): MergedConfig<C> =>
     mergeLayers(table, { flags, environment, file, overrides })
-  const { config, sources, warnings } = unwrapOrThrow(
+  const { config, sources } = unwrapOrThrow(
     withOverrides(overridesOf(unwrapOrThrow(withOverrides(null)).config)),
   )
   const wanted = command.getOptionValue('printConfig') === true
@@ -98,7 +95,6 @@ export function resolveConfig<C>(
     config,
     sources,
     file: file?.path ?? null,
-    warnings: [...flagWarnings(command), ...warnings],
     configText: wanted ? printConfig(table, config, sources, file?.path ?? null) : null,
     withOverrides,
   }

@@ -4,7 +4,6 @@
 
 import * as v from 'valibot'
 import { formatSuggestion } from '../suggest.ts'
-import { currentName, deprecationWarning, removalWarning } from './aliases.ts'
 import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
 import { loadYaml } from './yaml.ts'
 
@@ -26,13 +25,7 @@ export type ConfigFileText = { readonly path: string; readonly text: string }
 export type Sources<C> = ReadonlyMap<Key<C>, Source>
 
 export type MergedConfig<C> =
-  | {
-      readonly ok: true
-      readonly config: C
-      readonly sources: Sources<C>
-      /** One message for each deprecated variable, key or value. */
-      readonly warnings: readonly string[]
-    }
+  | { readonly ok: true; readonly config: C; readonly sources: Sources<C> }
   | { readonly ok: false; readonly errors: readonly string[] }
 
 /** Maximum size of a configuration file, in bytes. */
@@ -40,15 +33,11 @@ export const MAX_CONFIG_FILE_BYTES = 1024 * 1024
 
 export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): MergedConfig<C> {
   const errors: string[] = []
-  const warnings: string[] = []
   const values = new Map<Key<C>, unknown>()
   const sources = new Map<Key<C>, Source>()
   const set = (key: Key<C>, raw: unknown, source: Source, label: string): void => {
-    const { flag, type } = optionOf(table, key)
-    const value = typeof raw === 'string' ? currentName(table.aliases?.values?.[flag], raw) : raw
-    if (!Object.is(value, raw))
-      warnings.push(`${label}: ${deprecationWarning(`the value ${raw}`, String(value))}`)
-    const read = v.safeParse(type.schema, value)
+    const { type } = optionOf(table, key)
+    const read = v.safeParse(type.schema, raw)
     if (!read.success)
       errors.push(`${label} is ${type.secret ? 'invalid' : JSON.stringify(raw)}: it must be ${type.limits}`)
     else {
@@ -61,19 +50,13 @@ export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): 
     sources.set(key, 'default')
   }
   if (inputs.file !== null)
-    for (const [key, raw] of readFileLayer(table, inputs.file.path, inputs.file.text, errors, warnings))
+    for (const [key, raw] of readFileLayer(table, inputs.file.path, inputs.file.text, errors))
       set(key, raw, 'file', `${inputs.file.path}: ${optionOf(table, key).flag}`)
-  for (const [key, raw] of readEnvironmentLayer(table, inputs.environment, errors, warnings))
+  for (const [key, raw] of readEnvironmentLayer(table, inputs.environment, errors))
     set(key, raw, 'environment', environmentVariableName(table, optionOf(table, key).flag))
   for (const [key, raw] of inputs.flags) set(key, raw, 'flag', `--${optionOf(table, key).flag}`)
   if (inputs.overrides)
-    for (const [key, raw] of readFileLayer(
-      table,
-      inputs.overrides.path,
-      inputs.overrides.text,
-      errors,
-      warnings,
-    ))
+    for (const [key, raw] of readFileLayer(table, inputs.overrides.path, inputs.overrides.text, errors))
       set(key, raw, 'page', `${inputs.overrides.path}: ${optionOf(table, key).flag}`)
   const merged = Object.fromEntries(values) as C
   const config = table.derive(merged, (key) => sources.get(key) === 'default')
@@ -81,7 +64,7 @@ export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): 
     const conflict = table.validate(config)
     if (conflict !== null) errors.push(conflict)
   }
-  return errors.length > 0 ? { ok: false, errors } : { ok: true, config, sources, warnings }
+  return errors.length > 0 ? { ok: false, errors } : { ok: true, config, sources }
 }
 
 /** Parses one option value. Returns undefined if it is invalid. */
@@ -95,7 +78,6 @@ function readFileLayer<C>(
   path: string,
   text: string,
   errors: string[],
-  warnings: string[],
 ): [Key<C>, unknown][] {
   if (Buffer.byteLength(text) > MAX_CONFIG_FILE_BYTES) {
     errors.push(`${path} is larger than the limit of ${MAX_CONFIG_FILE_BYTES} bytes`)
@@ -116,17 +98,8 @@ function readFileLayer<C>(
   const entries = configFileEntries(table, path, document, errors)
   const byFlag = new Map(optionKeys(table).map((key) => [optionOf(table, key).flag, key]))
   const found: [Key<C>, unknown][] = []
-  const removed = new Map(Object.entries(table.aliases?.removed ?? {}))
   for (const [name, raw] of entries) {
-    if (removed.has(name)) {
-      warnings.push(`${path}: ${removalWarning(name, removed.get(name)!)}`)
-      continue
-    }
-    const current = currentName(table.aliases?.options, name)
-    if (current !== name) warnings.push(`${path}: ${deprecationWarning(name, current)}`)
-    // If the file has both names, the current one wins.
-    if (current !== name && entries.some(([other, value]) => other === current && value !== null)) continue
-    const key = byFlag.get(current)
+    const key = byFlag.get(name)
     if (key === undefined)
       errors.push(`${path}: unknown key ${name}${formatSuggestion(name, [...byFlag.keys()])}`)
     // Ignore a key without a value, which templates often produce.
@@ -157,35 +130,18 @@ function readEnvironmentLayer<C>(
   table: OptionTable<C>,
   environment: ConfigInputs<C>['environment'],
   errors: string[],
-  warnings: string[],
 ): [Key<C>, unknown][] {
   const byVariable = new Map(
     optionKeys(table).map((key) => [environmentVariableName(table, optionOf(table, key).flag), key]),
   )
   const known = [...byVariable.keys(), ...table.otherVariables]
   const others = (table.otherSections ?? []).map((section) => `${environmentVariableName(table, section)}_`)
-  const renames = Object.fromEntries(
-    Object.entries(table.aliases?.options ?? {}).map((names) =>
-      names.map((flag) => environmentVariableName(table, flag)),
-    ),
-  )
-  const removed = new Map(
-    Object.entries(table.aliases?.removed ?? {}).map(([flag, text]) => [
-      environmentVariableName(table, flag),
-      text,
-    ]),
-  )
   const found: [Key<C>, unknown][] = []
   for (const [name, raw] of Object.entries(environment)) {
     if (!name.startsWith(`${table.prefix}_`) || raw === undefined || isKubernetesServiceLink(name, raw))
       continue
-    const current = currentName(renames, name)
-    if (current !== name) warnings.push(deprecationWarning(name, current))
-    // If both variables are set, the current one wins.
-    if (current !== name && environment[current] !== undefined) continue
-    const key = byVariable.get(current)
+    const key = byVariable.get(name)
     if (key !== undefined) found.push([key, raw])
-    else if (removed.has(name)) warnings.push(removalWarning(name, removed.get(name)!))
     else if (others.some((prefix) => name.startsWith(prefix))) continue
     else if (!table.otherVariables.includes(name))
       errors.push(`unknown variable ${name}${formatSuggestion(name, known)}`)

@@ -1,7 +1,6 @@
 // Types for a program's option table, from which its flags, environment variables, file keys, help, manual
 // and completions are generated.
 
-import type { Aliases } from './aliases.ts'
 import type { OptionType } from './values.ts'
 
 export type Option<T> = {
@@ -40,8 +39,6 @@ export type OptionTable<C> = {
   readonly programs: string
   /** The options that `--help` shows; `--help-all` shows the rest. If absent, `--help` shows every option. */
   readonly common?: readonly Key<C>[]
-  /** Deprecated option names and values that are still accepted: an entry of `ALIASES`. */
-  readonly aliases?: Aliases
   /** Fills in unset values that depend on other options. */
   readonly derive: (config: C, isDefault: (key: Key<C>) => boolean) => C
   /** Returns an error message for the first conflict between options, or null if there is none. */

@@ -15,7 +15,7 @@ import {
 import { STALENESS_BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { deprecatedFlags, THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
+import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, trackerStats, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -123,8 +123,6 @@ class UpgradeRun {
     const { replicas } = this
     await this.client.open(this.options.sources)
     replicas.tree = older
-    // Both versions get the same command line, with the flag names of the older one.
-    replicas.flagsOf = (_, flags) => deprecatedFlags(flags)
     replicas.bootstrap(3)
     await replicas.waitUntilServing()
     this.users.start()
@@ -136,7 +134,6 @@ class UpgradeRun {
     await this.restoreBackup(THIS_TREE, saved, 'this version restores a backup of the older version')
     const [first, second] = await this.followers()
     await this.restartWithVersion(first!, THIS_TREE)
-    await first!.program.waitForLog(/--allow-private is deprecated/, RECOVERY_TIMEOUT_MS)
     await this.addReplica(THIS_TREE, 'a new replica of this version catches up from an older leader')
     await this.restartWithVersion(second!, THIS_TREE, 'killed')
     const last = (await this.waitForLeader())!
@@ -168,7 +165,7 @@ class UpgradeRun {
 
     // Finish the upgrade. If the cluster version rises, the older version can no longer start.
     const raise = ['--raise-cluster-version-after', RAISE_VERSION_AFTER]
-    replicas.flagsOf = (tree, flags) => deprecatedFlags(tree === THIS_TREE ? [...flags, ...raise] : flags)
+    replicas.flagsOf = (tree, flags) => (tree === THIS_TREE ? [...flags, ...raise] : flags)
     await this.restartWithVersion(returns, THIS_TREE)
     if (originalVersion < MAX_CLUSTER_VERSION) {
       for (const replica of replicas.all.filter((each) => each !== returns))

@@ -5,9 +5,7 @@
 import { randomBytes, randomInt } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
 import { InvalidArgumentError, newCommand, UsageError } from '@skep/cli/command.ts'
-import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
-import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { formatCount, formatRounded } from '@skep/wire/format.ts'
 import {
   type Announce,
@@ -55,8 +53,7 @@ export async function announceCommand(args: string[]): Promise<number> {
     )
     .option('--timeout <seconds>', 'Time allowed for each URL to pass the check.', parseTimeout, 15)
     .option('--json', 'Print JSON instead of text.')
-  addFlagAliases(command, ALIASES.announce).parse(args, { from: 'user' })
-  for (const warning of flagWarnings(command)) printErrorLines(warning)
+    .parse(args, { from: 'user' })
   const { timeout, json } = command.opts<{ timeout: number; json?: true }>()
   const urls = command.args
   const usageError =

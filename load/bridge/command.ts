@@ -9,7 +9,6 @@ import { setFlagsFromString } from 'node:v8'
 import { type Command, Flag, integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
 import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import type { LoadSettings } from './load.ts'
 import { infoHashText } from './peers.ts'
 import { openBridge, removeSimulatedPeers } from './server.ts'
@@ -145,10 +144,9 @@ const NON_SCRIPT_FILES = /(cost[\w-]*|\.test)\.ts$/
 
 /** Runs the bridge until SIGINT, SIGTERM or SIGHUP, and returns the exit code. */
 export async function benchBridge(args: string[]): Promise<number> {
-  const program = addFlagAliases(command(), ALIASES.bridge)
+  const program = command()
   const exitCode = parseArgsOrExitCode(program, args)
   if (exitCode !== null) return exitCode
-  for (const warning of flagWarnings(program)) printErrorLines(warning)
   const options = program.opts<Options>()
   const seed = options.seed ?? randomInt(2 ** 31)
   if (options.list !== undefined) {

@@ -3,7 +3,6 @@
 // new cluster, permission to bootstrap. Cluster-wide settings are only initial values here: after bootstrap
 // they live in the Raft log.
 
-import { ALIASES, type Aliases, deprecatedName } from '@skep/cli/options/aliases.ts'
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import { ownedObjectMetadata, rootClusterNameOf, shardNumberOf } from '../api/labels.ts'
@@ -73,9 +72,8 @@ export const readBootstrapConfig = (object: KubeObject): ObservedBootstrapConfig
 
 /** Returns a hash of the options that require a restart when they change. Join addresses are excluded. */
 export const hashOptionsNeedingRestart = (s: SpecWithDefaults): string => {
-  // Leave `allow-private` and `tickets` (the passkey mode) out of the hash, because the operator changes
-  // these cluster-wide settings without a restart.
-  const { 'allow-private': _, tickets: __, ...rest } = sharedTrackerOptions(s)
+  // The operator changes these cluster-wide settings without a restart.
+  const { 'allow-private-ips': _, passkeys: __, ...rest } = sharedTrackerOptions(s)
   return nonCryptoHashHex(formatConfigJson(rest))
 }
 
@@ -89,32 +87,8 @@ const formatConfigJson = (options: Readonly<Record<string, unknown>>): string =>
 export const imageSupportsHealthPort = ({ image }: SpecWithDefaults): boolean =>
   !/^v?0\.1\.0(?![\d.])/.test(image.tag)
 
-/**
- * Returns `spec.options`, without `raise-level-after` if the image is version 0.1.0, which rejects that
- * option. Users set it to `never` to keep a rollback to 0.1.0 possible.
- */
-const userOptionsForImage = (s: SpecWithDefaults): SpecWithDefaults['options'] => {
-  const options = withDeprecatedOptionNames(s.options)
-  const { 'raise-level-after': _, ...others } = options
-  return imageSupportsHealthPort(s) ? options : others
-}
-
-/**
- * Gives renamed options their deprecated names, which every release accepts. All pods share one ConfigMap, so
- * during an upgrade or rollback an older image may read the file that was written for a newer one.
- */
-const withDeprecatedOptionNames = (options: SpecWithDefaults['options']): SpecWithDefaults['options'] => {
-  const { options: names, values }: Aliases = ALIASES.tracker
-  return Object.fromEntries(
-    Object.entries(options).map(([name, value]) => [
-      deprecatedName(names, name),
-      typeof value === 'string' ? deprecatedName(values?.[name], value) : value,
-    ]),
-  )
-}
-
 const sharedTrackerOptions = (s: SpecWithDefaults): Record<string, unknown> => ({
-  ...userOptionsForImage(s),
+  ...s.options,
   'udp-port': containerPorts(s).udp,
   'http-port': containerPorts(s).http,
   ...(imageSupportsHealthPort(s) ? { 'health-port': HEALTH_PROBE_PORT } : {}),
@@ -133,12 +107,8 @@ const sharedTrackerOptions = (s: SpecWithDefaults): Record<string, unknown> => (
   'data-dir': DATA_MOUNT_PATH,
   'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,
   memory: s.memory,
-  // `allow-private` and `tickets` are deprecated option names, which older images also accept. The default
-  // value is omitted to avoid a deprecation warning.
-  ...(s.allowPrivate === 'auto' ? {} : { 'allow-private': s.allowPrivate }),
-  // `tickets` sets the passkey mode at bootstrap; afterwards the mode is stored in the Raft log. The option
-  // is omitted when passkeys are off, because older versions reject it.
-  ...(s.passkeys === undefined || s.passkeys === 'off' ? {} : { tickets: s.passkeys }),
+  'allow-private-ips': s.allowPrivate,
+  passkeys: s.passkeys,
   ...(s.services.http.trustedProxies.length === 0
     ? {}
     : { 'trusted-proxies': s.services.http.trustedProxies }),

@@ -97,8 +97,7 @@ function useSwarm(infoHash: string, from: number) {
       const hash = btoa(
         String.fromCharCode(...(infoHash.match(/../g) ?? []).map((hexByte) => Number.parseInt(hexByte, 16))),
       )
-      // `peersMost` is the deprecated name of `maxPeers`. During an upgrade, older replicas accept only that.
-      const request = { infoHashes: [hash], peers: true, peersFrom: from, peersMost: PAGE_SIZE }
+      const request = { infoHashes: [hash], peers: true, peersFrom: from, maxPeers: PAGE_SIZE }
       let now: SwarmPage = { swarm: null, peers: [], total: 0 }
       try {
         for await (const { swarms = [], gone = [], peers: [page] = [] } of watchSwarm(request, end.signal)) {

@@ -40,17 +40,6 @@ export type Status = {
   readonly table?: { readonly torrents?: string; readonly peers?: string }
 }
 
-/** Returns a status with the current field names. Replicas of 0.4.0 and earlier use other ones in `load`. */
-export function normalizeLegacyStatus(status: Status): Status {
-  const { answersPerSecond, answeredBatches, answeredSeconds } = (status.load ?? {}) as Record<string, never>
-  const old = {
-    responsesPerSecond: answersPerSecond,
-    committedBatches: answeredBatches,
-    commitWaitSeconds: answeredSeconds,
-  }
-  return status.load === undefined ? status : ({ ...status, load: { ...old, ...status.load } } as Status)
-}
-
 type Member = {
   readonly id: string
   readonly name: string

@@ -4,7 +4,6 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ALIASES, deprecatedName } from '@skep/cli/options/aliases.ts'
 import { getOrCreateCachedFolder } from '../tools/cache.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
@@ -27,10 +26,6 @@ export type Tree = {
 }
 
 export const THIS_TREE: Tree = { root: ROOT, node: process.execPath, version: readPackageVersion(ROOT) }
-
-/** Replaces tracker flags with their deprecated names, which are the only ones that older releases know. */
-export const deprecatedFlags = (args: readonly string[]): string[] =>
-  args.map((arg) => arg.replace(/(?<=^--)[\w-]+/, (flag) => deprecatedName(ALIASES.tracker.options, flag)))
 
 function readPackageVersion(root: string): string {
   return (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { version: string }).version

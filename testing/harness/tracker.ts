@@ -3,7 +3,6 @@
 import { hkdfSync, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { type Program, type ProgramOptions, startProgram, toFlags } from './processes.ts'
-import { deprecatedFlags, THIS_TREE } from './release.ts'
 import { type SkepOptions, skepCommand } from './skep.ts'
 
 const READY_TIMEOUT_MS = 60_000
@@ -27,14 +26,14 @@ export type TrackerOptions = SkepOptions &
     readonly udpPort: number
     readonly httpPort: number
     readonly hosts: readonly string[]
-    /** More flags. They get their deprecated names if `tree` is another version. */
+    /** More flags. */
     readonly extraFlags?: readonly string[]
   }
 
 export type Tracker = { readonly program: Program; readonly udpPort: number; readonly httpPort: number }
 
 export function trackerCommand(options: TrackerOptions): string[] {
-  const { extraFlags = [], tree = THIS_TREE } = options
+  const { extraFlags = [] } = options
   const flags = toFlags({
     'data-dir': options.dataDir,
     host: options.hosts.join(','),
@@ -43,10 +42,7 @@ export function trackerCommand(options: TrackerOptions): string[] {
     'control-port': 0,
     'log-format': 'json',
   })
-  return skepCommand(
-    ['tracker', ...flags, ...(tree === THIS_TREE ? extraFlags : deprecatedFlags(extraFlags))],
-    options,
-  )
+  return skepCommand(['tracker', ...flags, ...extraFlags], options)
 }
 
 export const startTracker = (options: TrackerOptions): Tracker => ({

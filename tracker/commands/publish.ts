@@ -8,7 +8,6 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import { integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
 import { describeFileError, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
-import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMetainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
@@ -78,8 +77,7 @@ export async function publishCommand(args: string[]): Promise<number> {
     )
     .option('--replace', "Replace an existing registration. Requires the cluster's network key.")
     .option('--json', 'Print JSON instead of text.')
-  addFlagAliases(command, ALIASES.publish).parse(args, { from: 'user' })
-  for (const warning of flagWarnings(command)) printErrorLines(warning)
+    .parse(args, { from: 'user' })
   const options = command.opts<PublishFlags>()
   if (command.args.length > MAX_TORRENT_FILE_ARGS)
     throw new UsageError(`at most ${MAX_TORRENT_FILE_ARGS} files can be published at once`)

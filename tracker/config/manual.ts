@@ -30,22 +30,7 @@ export function renderConfigReferenceMarkdown(): string {
     'The options under "Cluster settings" give initial values at bootstrap. After that, the replicated values apply. Use',
     '`skep ctl settings` to change those that are not fixed at bootstrap.',
   ]
-  const deprecated = [
-    '',
-    '## Deprecated names',
-    '',
-    'These flags, and their variables and keys, cause a warning and will be removed in the next release.',
-    '',
-    '| deprecated | use |',
-    '| --- | --- |',
-    ...Object.entries(OPTION_TABLE.aliases?.options ?? {}).map(
-      ([old, current]) => `| \`--${old}\` | \`--${current}\` |`,
-    ),
-    ...Object.entries(OPTION_TABLE.aliases?.removed ?? {}).map(
-      ([old, explanation]) => `| \`--${old}\` | No effect: ${explanation}. |`,
-    ),
-  ]
-  return `${[...lines, ...renderOptionTables(OPTION_TABLE), ...deprecated].join('\n')}\n`
+  return `${[...lines, ...renderOptionTables(OPTION_TABLE)].join('\n')}\n`
 }
 
 if (import.meta.main)

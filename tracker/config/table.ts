@@ -2,7 +2,6 @@
 // command-line parser.
 
 import type { Command } from '@skep/cli/command.ts'
-import { ALIASES } from '@skep/cli/options/aliases.ts'
 import * as flags from '@skep/cli/options/flags.ts'
 import type * as layers from '@skep/cli/options/layers.ts'
 import { type OptionTable, optionKeys } from '@skep/cli/options/options.ts'
@@ -38,7 +37,6 @@ export const OPTION_TABLE: OptionTable<TrackerConfig> = {
     'tlsCertFile',
     'tlsKeyFile',
   ],
-  aliases: ALIASES.tracker,
   derive: (config, isDefault) =>
     isDefault('requestTimeoutMs') ? { ...config, requestTimeoutMs: defaultRequestTimeoutMs(config) } : config,
   validate: optionConflictError,

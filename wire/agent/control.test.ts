@@ -84,17 +84,3 @@ test('one command can name every torrent of a full agent, or every file of a lar
   const files = Array.from({ length: 100_001 }, (_, file) => ({ file, priority: 'skip' }))
   assert.ok(readAsCommand({ id: 1, command: 'prioritize', torrent: INFO_HASH, files }).ok)
 })
-
-test('accepts the deprecated field names, but not together with the current ones', () => {
-  const parse = (command: object) => readCommand(JSON.stringify({ id: 1, ...command }))
-  const exportCommand = { command: 'export', torrent: INFO_HASH }
-  assert.deepEqual(parse({ ...exportCommand, tickets: true }), {
-    ok: true,
-    command: { id: 1, ...exportCommand, passkeys: true },
-  })
-  assert.deepEqual(parse({ command: 'subscribe', sparing: true }), {
-    ok: true,
-    command: { id: 1, command: 'subscribe', dataSaver: true },
-  })
-  assert.equal(parse({ ...exportCommand, tickets: true, passkeys: false }).ok, false)
-})

@@ -390,22 +390,6 @@ export type ReadCommandResult =
   /** If `id` could be parsed, the agent replies with an error. Otherwise it closes the connection. */
   | { readonly ok: false; readonly id: number | null; readonly reason: string }
 
-/** The current names of deprecated command fields. The old names are accepted for one more release. */
-const FIELD_ALIASES = { tickets: 'passkeys', sparing: 'dataSaver' } as const
-
-/**
- * Renames deprecated fields in place. One that is sent together with its current name stays, and is rejected.
- */
-function renameDeprecatedFields(raw: unknown): void {
-  if (typeof raw !== 'object' || raw === null) return
-  const fields = raw as Record<string, unknown>
-  for (const [old, current] of Object.entries(FIELD_ALIASES)) {
-    if (!(old in fields) || current in fields) continue
-    fields[current] = fields[old]
-    delete fields[old]
-  }
-}
-
 /** Parses and validates a command. Never throws. */
 export function readCommand(message: string): ReadCommandResult {
   let raw: unknown
@@ -414,7 +398,6 @@ export function readCommand(message: string): ReadCommandResult {
   } catch {
     return { ok: false, id: null, reason: 'invalid JSON' }
   }
-  renameDeprecatedFields(raw)
   const read = v.safeParse(Command, raw, { abortEarly: true })
   if (read.success) return { ok: true, command: read.output }
   const id = v.safeParse(v.object({ id: commonFields.id }), raw)
@@ -429,10 +412,7 @@ export function readCommand(message: string): ReadCommandResult {
 
 export type Settings = v.InferOutput<v.StrictObjectSchema<typeof settingsFields, undefined>>
 
-/**
- * Summary of one torrent. Rates are averages over the last few seconds. Agents up to 0.4.0 do not send the
- * fields after `folder`.
- */
+/** Summary of one torrent. Rates are averages over the last few seconds. */
 export type TorrentRow = {
   /** 40 hex digits: the v1 infohash if there is one, otherwise the truncated v2 infohash. */
   readonly infoHash: string
@@ -519,13 +499,13 @@ export type AgentRow = {
   readonly freeBytes: number | null
   /** Number of responsive DHT nodes, or null if the DHT is disabled. */
   readonly dhtNodes: number | null
-  /** Whether peers can connect to the agent. Agents up to 0.4.0 do not report it. */
+  /** Whether peers can connect to the agent. */
   readonly reachability?: Reachability
   /** True if the agent runs alongside a cluster and proxies its API. */
   readonly cluster: boolean
   /** The default announce URLs of `publish`. `/…` replaces a path that can hold a passkey. */
   readonly trackers: readonly string[]
-  /** The categories, sorted by name. Agents up to 0.4.0 have none. */
+  /** The categories, sorted by name. */
   readonly categories?: readonly Category[]
 }
 

@@ -140,7 +140,7 @@ async function installRelease(
 }
 
 const upgradeToThisTree = (context: ScenarioContext, raiseAfter: string): Promise<void> => {
-  const more = { 'cluster.options.raise-level-after': raiseAfter }
+  const more = { 'cluster.options.raise-cluster-version-after': raiseAfter }
   return runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...chartValueFlags(context, more))
 }
 

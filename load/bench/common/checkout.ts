@@ -3,7 +3,6 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { ALIASES, deprecatedName } from '@skep/cli/options/aliases.ts'
 
 const installedNodePath = (root: string): string => resolve(root, 'node_modules/.bin/node')
 
@@ -30,12 +29,12 @@ function readConfigurationReference(root: string): string {
 
 /**
  * Returns tracker options as command-line arguments for the checkout at `root`. An option that the checkout
- * knows under an older name gets that name. An option that it lacks is left out.
+ * lacks is left out.
  */
 export function trackerFlagsForCheckout(root: string, options: Readonly<Record<string, string>>): string[] {
   const documentedFlags = new Set(readConfigurationReference(root).match(/--[a-z0-9-]+/g))
   return Object.entries(options).flatMap(([name, value]) => {
-    const flags = [`--${name}`, `--${deprecatedName(ALIASES.tracker.options, name)}`]
+    const flags = [`--${name}`]
     const flag = flags.find((candidate) => documentedFlags.has(candidate))
     return flag === undefined ? [] : [flag, value]
   })

@@ -2,12 +2,7 @@
 // responds supplies the member list.
 
 import { batch, signal } from '@preact/signals'
-import {
-  type Instance,
-  instancesFromStatuses,
-  normalizeLegacyStatus,
-  type Status,
-} from '../../model/cluster.ts'
+import { type Instance, instancesFromStatuses, type Status } from '../../model/cluster.ts'
 import { type ClusterEvent, leaderTermsOf } from '../../model/elections.ts'
 import { appendSample, type Sample } from '../../model/history.ts'
 import { checkInvariants, INITIAL_INVARIANT_STATE } from '../../model/invariants.ts'
@@ -59,7 +54,7 @@ async function fetchStatusOfShownShard(): Promise<Status> {
 
 async function pollReplicas(): Promise<void> {
   try {
-    const first = normalizeLegacyStatus(await fetchStatusOfShownShard())
+    const first = await fetchStatusOfShownShard()
     const ownName = first.name ?? ''
     const known = [
       ...(first.raft?.members ?? []),
@@ -77,10 +72,7 @@ async function pollReplicas(): Promise<void> {
         )
         const timeoutMs =
           wasResponding || connection === 'connected' ? CALL_TIMEOUT_MS : UNREACHABLE_TIMEOUT_MS
-        return [
-          name,
-          await callClusterApi<Status>('Status', {}, name, timeoutMs).then(normalizeLegacyStatus, () => null),
-        ] as const
+        return [name, await callClusterApi<Status>('Status', {}, name, timeoutMs).catch(() => null)] as const
       }),
     )
     const all = new Map([[ownName, first] as const, ...statuses])

@@ -19,7 +19,6 @@ import { HandshakeLimiter, KnownNetworks } from '@skep/cli/limits/handshake-limi
 import type { Certificate } from '@skep/cli/tls/certificates.ts'
 import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/cli/tls/server-tls.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
-import { acceptDeprecatedNames } from '../../frontend/rpc/aliases.ts'
 import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
@@ -49,8 +48,6 @@ const MAX_REQUEST_BYTES = 8 * 1024 * 1024
 const REQUEST_BODY_TIMEOUT_MS = 60_000
 const RESTORE_RPC_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
 const BACKUP_RPC_PATH = '/skep.cluster.v1.Cluster/SaveSnapshot'
-/** URL paths of the per-passkey metrics. /metrics/tickets is a deprecated alias. */
-const PASSKEY_METRICS_PATHS = ['/metrics/passkeys', '/metrics/tickets']
 /** The lowercase names of the RPCs that have no deadline, because they change nothing by themselves. */
 const RPC_NAMES_WITHOUT_DEADLINE = Object.entries(METHOD_ACCESS_RULES).flatMap(([name, { isAudited }]) =>
   isAudited ? [] : name.toLowerCase(),
@@ -205,10 +202,7 @@ class ControlApiServer {
     this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.allowedHostNames = [hostname(), options.controlHost, ...(options.allowedHostNames ?? [])]
     this.handleRpc = connectNodeAdapter({
-      routes(router) {
-        options.registerRoutes(router)
-        acceptDeprecatedNames(router)
-      },
+      routes: options.registerRoutes,
       readMaxBytes: MAX_REQUEST_BYTES,
       grpcWeb: true,
       contextValues: (request) =>
@@ -308,7 +302,7 @@ class ControlApiServer {
       return
     }
     this.enforceTimeouts(connection, request, response)
-    if (PASSKEY_METRICS_PATHS.includes(request.url ?? '') && request.method === 'GET') {
+    if (request.url === '/metrics/passkeys' && request.method === 'GET') {
       const headers = { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }
       ;(response as ServerResponse).writeHead(200, { ...headers, 'cache-control': 'no-store' })
       request.resume()

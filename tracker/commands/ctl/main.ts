@@ -3,9 +3,7 @@
 // directory.
 
 import { type Command, newCommand } from '@skep/cli/command.ts'
-import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
-import { ALIASES, addFlagAliases, flagWarnings, replaceDeprecatedCommand } from '@skep/cli/options/aliases.ts'
 import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
@@ -65,19 +63,16 @@ const PROCESS_IO: CtlIo = {
 
 export async function ctlCommand(args: string[], io: CtlIo = PROCESS_IO): Promise<number> {
   let code = OK
-  const warn = (message: string): void => printErrorLines(message, io.writeStderr)
   const program = newCommand('skep ctl', 'Inspect and administer a running replica through its control API.')
   program.usage('[options] <command>').enablePositionalOptions(false)
-  const current = replaceDeprecatedCommand(args, ALIASES.ctl, warn)
-  for (const subcommand of await loadSubcommands(current[0])) {
+  for (const subcommand of await loadSubcommands(args[0])) {
     const command = registerSubcommand(program, subcommand)
     command.action(async (...provided: unknown[]) => {
       const args = provided.slice(0, -2).flat() as string[]
-      for (const warning of flagWarnings(command)) warn(warning)
       code = (await runSubcommand(subcommand, command, args, io)) ?? OK
     })
   }
-  await program.parseAsync(args.length === 0 ? ['--help'] : current, { from: 'user' })
+  await program.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
   return await forceExitIfFileReadHangs(code)
 }
 
@@ -91,7 +86,7 @@ function registerSubcommand(program: Command, subcommand: CtlSubcommand): Comman
   for (const [flags, text] of subcommand.options ?? []) command.option(flags, text)
   if (subcommand.configKeys?.includes('controlHost') !== false)
     command.option(...CA_OPTION).option(...FALLBACK_OPTION)
-  return addFlagAliases(command, ALIASES.ctl)
+  return command
     .option(...TOKEN_FILE_OPTION)
     .option('--json', 'Print JSON instead of a table.')
     .addHelpText('after', formatExamples(subcommand))

@@ -3,7 +3,6 @@
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { UsageError } from '@skep/cli/command.ts'
-import { ALIASES, currentName, deprecationWarning } from '@skep/cli/options/aliases.ts'
 import { parseOptionValue } from '@skep/cli/options/layers.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { formatCount } from '@skep/wire/format.ts'
@@ -57,9 +56,7 @@ async function runSettings(
     throw new UsageError('settings set needs name=value, such as interval=20m')
   if (action === 'get' && args.length > 0) throw new UsageError('settings get takes no arguments')
   const { settings: current } =
-    action === 'get'
-      ? await client.getSettings({})
-      : await client.changeSettings(parseSettings(args, printToStderr))
+    action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(args))
   print(wantsJson ? formatProtoJson('settings', current!) : formatSettingsTable(current!))
   if (action === 'get' || current?.passkeys !== PasskeyMode.REQUIRED) return
   const { passkeys, nextPageToken } = await client.listPasskeys({})
@@ -73,21 +70,16 @@ async function runSettings(
 }
 
 /** Parses `name=value` arguments. Throws `UsageError` for an unknown name or an out-of-range value. */
-function parseSettings(
-  args: readonly string[],
-  warn: CtlContext['printToStderr'],
-): MessageInitShape<typeof ChangeSettingsRequestSchema> {
+function parseSettings(args: readonly string[]): MessageInitShape<typeof ChangeSettingsRequestSchema> {
   const change: Record<string, unknown> = {}
   for (const arg of args) {
     const equals = arg.indexOf('=')
-    const provided = equals < 0 ? arg : arg.slice(0, equals)
-    const name = currentName(ALIASES.tracker.options, provided)
+    const name = equals < 0 ? arg : arg.slice(0, equals)
     const key = CONFIG_KEY_BY_SETTING_NAME[name as keyof typeof CONFIG_KEY_BY_SETTING_NAME]
     if (key === undefined)
       throw new UsageError(
         `unknown setting ${name}${formatSuggestion(name, SETTING_NAMES)}; the settings are ${SETTING_NAMES.join(', ')}`,
       )
-    if (name !== provided) warn(deprecationWarning(`the setting ${provided}`, name))
     if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)
     const value = parseOptionValue(OPTION_TABLE, key, arg.slice(equals + 1))
     if (value === undefined) throw new UsageError(`${arg}: ${name} must be ${OPTIONS[key].type.limits}`)

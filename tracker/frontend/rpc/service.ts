@@ -22,7 +22,6 @@ import {
   MAX_RPC_BODY_BYTES,
   type RpcRequest,
 } from '../http/common/messages.ts'
-import { acceptDeprecatedNames } from './aliases.ts'
 import { compileValidator, formatViolation } from './validation.ts'
 
 /** Path prefix of the Tracker service's RPCs. */
@@ -40,7 +39,6 @@ export class RpcDispatcher {
       jsonOptions: { ignoreUnknownFields: false, alwaysEmitImplicit: true },
     })
     routes(router)
-    acceptDeprecatedNames(router)
     for (const handler of router.handlers) this.handlersByPath.set(handler.requestPath, handler)
   }
 

@@ -2,7 +2,6 @@
 // or stop request, and turn every failure into a log message and an exit code.
 
 import { newCommand } from '@skep/cli/command.ts'
-import { printErrorLines } from '@skep/cli/errors.ts'
 import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
@@ -83,9 +82,8 @@ async function runServerCommand(
   if (format === 'pretty') addAgentFlags(addReplicasFlag(parsed))
   await parsed.parseAsync(args, { from: 'user' })
   const configured = resolveTrackerConfig(parsed, process.env, readOverrides)
-  const { config, configText, warnings } = configured
+  const { config, configText } = configured
   if (configText !== null) {
-    for (const warning of warnings) printErrorLines(warning)
     process.stdout.write(configText)
     return OK
   }
@@ -93,13 +91,11 @@ async function runServerCommand(
   const shards = format === 'pretty' ? shardCountOf(parsed) : 1
   const agent = format === 'pretty' ? agentArgs(parsed, configured, process.env) : null
   if (replicas * shards > 1) {
-    for (const warning of warnings) printErrorLines(warning)
     return await runCluster(configured, { replicas, shards }, agent)
   }
   process.title = `skep ${config.name}`
   const logFormat = config.logFormat === 'auto' ? format : config.logFormat
   const log = openLogger({ level: config.logLevel, format: logFormat, name: config.name })
-  for (const warning of warnings) log.warn(warning)
   const signals = catchSignals()
   if (format === 'pretty') STANDARD_OUTPUT.write(startingMessage(config))
   if (signals.startupSignal.aborted) {

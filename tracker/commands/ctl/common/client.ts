@@ -5,7 +5,6 @@
 import type { AgentOptions } from 'node:https'
 import { type Client, Code, ConnectError, createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
-import { DEPRECATED_METHODS } from '@skep/wire/proto/aliases.ts'
 import { Cluster, type SaveSnapshotResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type FailoverOptions, failoverInterceptor } from './failover.ts'
 import { leaderForwardingInterceptor } from './leader.ts'
@@ -27,7 +26,6 @@ export function clusterClient(
   const interceptors: Interceptor[] = [
     ...(failover === null ? [] : [failoverInterceptor(url, failover, getStatus)]),
     leaderForwardingInterceptor(() => client),
-    retryWithDeprecatedRpcName,
     bearerInterceptor(tokens),
   ]
   const more = secure === null ? {} : { nodeOptions: secure }
@@ -37,14 +35,6 @@ export function clusterClient(
   )
   return client
 }
-
-/** Retries under a method's deprecated name if an older replica does not know the current one. */
-const retryWithDeprecatedRpcName: Interceptor = (next) => (request) =>
-  next(request).catch((error: unknown) => {
-    const old = DEPRECATED_METHODS[request.method.name]
-    if (old === undefined || ConnectError.from(error).code !== Code.Unimplemented) throw error
-    return next({ ...request, url: request.url.replace(/\w+$/, old) })
-  })
 
 /**
  * Returns an interceptor that adds a bearer token. If the token is rejected, it tries the next one and keeps
