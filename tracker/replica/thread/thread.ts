@@ -25,7 +25,7 @@ import {
   BootstrapStopped,
   initialDirectory,
 } from '../membership/bootstrap/flow.ts'
-import { derivePsk } from '../transport/auth/psk.ts'
+import { NetworkKeys } from '../transport/auth/psk.ts'
 import type { CertificateConfig } from '../transport/auth/security.ts'
 import { createRestoreStep } from './changes/restore.ts'
 import type {
@@ -84,8 +84,7 @@ const main = async (): Promise<void> => {
   )
 }
 
-/** The active network keys. */
-let networkKeys = (options.cluster?.networkKeys ?? []).map(derivePsk)
+const networkKeys = new NetworkKeys(options.cluster?.networkKeys ?? [])
 
 /** The active replica certificate and trusted CAs. */
 let currentTlsPem = options.cluster?.certificates?.pem
@@ -97,7 +96,7 @@ let seedAddresses = options.cluster?.seedAddresses ?? null
 const startupAbortController = new AbortController()
 const handleStopOrUpdateCommand = (command: ReplicaCommand): void => {
   if (command.kind === 'stop') startupAbortController.abort()
-  if (command.kind === 'keys') networkKeys = command.keys.map(derivePsk)
+  if (command.kind === 'keys') networkKeys.replace(command.keys)
   if (command.kind === 'certificates') currentTlsPem = command.pem
   if (command.kind === 'seedAddresses') seedAddresses = command.seedAddresses
 }
@@ -140,7 +139,7 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
   if (cluster !== undefined && cluster !== null) {
     network = new Network(
       cluster,
-      { keys: () => networkKeys, certificates: certificateConfigOf(cluster) },
+      { keys: networkKeys, certificates: certificateConfigOf(cluster) },
       options.name,
       MAX_CLUSTER_VERSION,
       (query) => bootstrap.handleQuery(query),

@@ -6,7 +6,7 @@ import { type AddressInfo, connect } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
-import { derivePsk, parseNetworkKeyFile, pskClientOptions } from './auth/psk.ts'
+import { derivePsk, NetworkKeys, pskClientOptions } from './auth/psk.ts'
 import { redialBackoffMs } from './backoff.ts'
 import {
   HELLO_FRAME,
@@ -72,13 +72,13 @@ test('during a key rotation, members connect if they share at least one key', as
 })
 
 test('a changed key takes effect at the next dial', async () => {
-  let keys = parseNetworkKeyFile(OTHER_NETWORK_KEY)
+  const keys = new NetworkKeys([OTHER_NETWORK_KEY])
   await withMembers(
-    [{ security: { keys: () => keys }, random: () => 0.999 }, {}],
+    [{ security: { keys }, random: () => 0.999 }, {}],
     async (a, b) => {
       setDialTarget(a!, b!)
       await b!.waitUntil(() => b!.callbackEvents.includes('rejected incoming: wrong network key'))
-      keys = parseNetworkKeyFile(NETWORK_KEY)
+      keys.replace([NETWORK_KEY])
       await a!.waitForConnection(2)
     },
     true,
@@ -86,14 +86,14 @@ test('a changed key takes effect at the next dial', async () => {
 })
 
 test('removing a key closes its connections, which reconnect with the remaining key', async () => {
-  let mine = parseNetworkKeyFile(`${OTHER_NETWORK_KEY}\n${NETWORK_KEY}`)
-  let its = parseNetworkKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
-  await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a, b) => {
+  const mine = new NetworkKeys([OTHER_NETWORK_KEY, NETWORK_KEY])
+  const its = new NetworkKeys([NETWORK_KEY, OTHER_NETWORK_KEY])
+  await withMembers([{ security: { keys: mine } }, { security: { keys: its } }], async (a, b) => {
     // The connections use the old key. Both members now switch to the new key and remove the old one.
-    mine = parseNetworkKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
+    mine.replace([NETWORK_KEY, OTHER_NETWORK_KEY])
     const before = a!.peerStatusOf(2)!.connectCount
-    its = parseNetworkKeyFile(NETWORK_KEY)
-    mine = parseNetworkKeyFile(NETWORK_KEY)
+    its.replace([NETWORK_KEY])
+    mine.replace([NETWORK_KEY])
     await a!.waitUntil(() => a!.peerStatusOf(2)!.connectCount >= before + 3)
     a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
     await b!.waitUntil(() => b!.receivedFrames.length === 1)
@@ -334,18 +334,12 @@ test('a server that presents a certificate instead of the key is not trusted', a
   }
 })
 
-test('a key file with no keys or with more than 8 keys is rejected', () => {
-  assert.throws(() => parseNetworkKeyFile('\n \n'), /no network key/)
-  assert.throws(() => parseNetworkKeyFile('k\n'.repeat(9)), /the maximum is 8/)
-})
-
 test('a PSK identity is deterministic, differs per key and does not contain the key', () => {
   const [a, b, again] = [derivePsk(NETWORK_KEY), derivePsk(OTHER_NETWORK_KEY), derivePsk(NETWORK_KEY)]
   assert.deepEqual(a, again)
   assert.notEqual(a.identity, b.identity)
   assert.notDeepEqual(a.key, b.key)
   assert.equal(a.identity.includes(a.key.toString('hex').slice(0, 8)), false)
-  assert.deepEqual(parseNetworkKeyFile(` ${NETWORK_KEY} \r\n\n${OTHER_NETWORK_KEY}\n`), [a, b])
 })
 
 test('dial backoff doubles up to one second, with jitter, and is never zero', () => {

@@ -70,6 +70,8 @@ export const dial = (
   }
   socket.on('error', (error) => fail(dialFailureOf(error, route)))
   socket.on('close', () => fail({ wrongKey: false, message: 'the connection closed during the handshake' }))
+  if (o.security !== 'plain' && typeof route.auth === 'object')
+    o.security.keys.closeOnRemoval(socket, route.auth.identity)
   return socket
 }
 

@@ -9,7 +9,7 @@ import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { Random } from '@skep/testing/sim/random.ts'
 import { replicaPem, untrustedCa } from './auth/certificates.case.ts'
 import { certificateClientOptions } from './auth/certificates.ts'
-import { derivePsk, parseNetworkKeyFile, pskClientOptions } from './auth/psk.ts'
+import { derivePsk, NetworkKeys, pskClientOptions } from './auth/psk.ts'
 import {
   credentialsWithKeys,
   NETWORK_KEY,
@@ -83,9 +83,9 @@ const dialTls = (port: number, options: object): TLSSocket => {
 }
 
 test('a saved TLS session is never resumed, before or after its key is removed', async () => {
-  let keys = parseNetworkKeyFile(`${OTHER_NETWORK_KEY}\n${NETWORK_KEY}`)
+  const keys = new NetworkKeys([OTHER_NETWORK_KEY, NETWORK_KEY])
   await withMembers(
-    [{ security: { keys: () => keys } }],
+    [{ security: { keys } }],
     async (a) => {
       const { port } = a!.address
       const first = dialTls(port, pskClientOptions(derivePsk(NETWORK_KEY)))
@@ -107,7 +107,7 @@ test('a saved TLS session is never resumed, before or after its key is removed',
         }
       }
       await tried()
-      keys = parseNetworkKeyFile(OTHER_NETWORK_KEY)
+      keys.replace([OTHER_NETWORK_KEY])
       await tried()
     },
     true,
@@ -117,11 +117,11 @@ test('a saved TLS session is never resumed, before or after its key is removed',
 const connectCountOf = (a: TestMember): number => a.peerStatusOf(2)!.connectCount
 
 test('removing a key locally closes the connections dialed with it, even if the other side still accepts it', async () => {
-  let mine = parseNetworkKeyFile(`${OTHER_NETWORK_KEY}\n${NETWORK_KEY}`)
-  const its = parseNetworkKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
-  await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a) => {
+  const mine = new NetworkKeys([OTHER_NETWORK_KEY, NETWORK_KEY])
+  const its = new NetworkKeys([NETWORK_KEY, OTHER_NETWORK_KEY])
+  await withMembers([{ security: { keys: mine } }, { security: { keys: its } }], async (a) => {
     const before = connectCountOf(a!)
-    mine = parseNetworkKeyFile(NETWORK_KEY)
+    mine.replace([NETWORK_KEY])
     await a!.waitUntil(() => connectCountOf(a!) >= before + 3)
   })
 })

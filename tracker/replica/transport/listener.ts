@@ -13,9 +13,9 @@ import {
 } from './auth/certificates.ts'
 import {
   isWrongNetworkKeyError,
-  type Psk,
+  KEY_REMOVED_MESSAGE,
+  type NetworkKeys,
   presentedPskIdentity,
-  presentedValidKey,
   pskServerOptions,
 } from './auth/psk.ts'
 import type { CredentialId, DialFailure } from './auth/security.ts'
@@ -39,7 +39,7 @@ const CLOSE_DELAY_AFTER_REJECTION_MS = 1000
 /** The authentication method of a port. */
 export type PortAuth =
   | { readonly kind: 'plain' }
-  | { readonly kind: 'keys'; readonly keys: () => readonly Psk[] }
+  | { readonly kind: 'keys'; readonly keys: NetworkKeys }
   | { readonly kind: 'certificates'; readonly currentPems: () => CertificatePems }
 
 /** A rejected incoming connection, with the name and key identity that it presented, if any. */
@@ -141,12 +141,15 @@ const reloadCertificateOnConnection = (server: TlsServer, pem: () => Certificate
 
 const authenticateByKey = (
   o: ListenerOptions,
-  keys: () => readonly Psk[],
+  keys: NetworkKeys,
   socket: TLSSocket,
 ): ConnectionAuth | null => {
-  if (presentedValidKey(socket, keys()))
-    return { credential: presentedPskIdentity(socket), certificateDnsNames: null }
-  reportRejection(o, socket.remoteAddress, 'the network key of the connection was removed')
+  const credential = presentedPskIdentity(socket)
+  if (keys.find(credential) !== undefined) {
+    keys.closeOnRemoval(socket, credential)
+    return { credential, certificateDnsNames: null }
+  }
+  reportRejection(o, socket.remoteAddress, KEY_REMOVED_MESSAGE)
   socket.destroy()
   return null
 }

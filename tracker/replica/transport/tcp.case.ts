@@ -4,7 +4,7 @@
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { replicaPem } from './auth/certificates.case.ts'
-import { parseNetworkKeyFile } from './auth/psk.ts'
+import { NetworkKeys } from './auth/psk.ts'
 import type { TransportSecurity } from './auth/security.ts'
 import {
   clusterIdPrefixWords,
@@ -39,10 +39,7 @@ export const CLUSTER_ID = '0123456789abcdef0123456789abcdef'
 export const NETWORK_KEY = 'a network key that is long enough, first'
 export const OTHER_NETWORK_KEY = 'a network key that is long enough, second'
 
-export const credentialsWithKeys = (...keys: string[]) => {
-  const psks = parseNetworkKeyFile(keys.join('\n'))
-  return { keys: () => psks }
-}
+export const credentialsWithKeys = (...keys: string[]) => ({ keys: new NetworkKeys(keys) })
 
 /** The authentication methods under test. */
 const SECURITY_BY_AUTH_METHOD = {

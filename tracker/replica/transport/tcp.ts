@@ -65,7 +65,8 @@ export class TcpTransport implements ClusterTransport {
 
   constructor(options: TcpOptions) {
     const { localIdentity, security, callbacks, now, random } = options
-    if (security !== 'plain' && security.keys().length === 0) throw new Error('no network key is configured')
+    if (security !== 'plain' && security.keys.accepted.length === 0)
+      throw new Error('no network key is configured')
     this.options = options
     this.wireClock = new WireClock(now(), random())
     this.frameWriter = new FrameWriter(localIdentity, this.wireClock, now, callbacks)

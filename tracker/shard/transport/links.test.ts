@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
-import { derivePsk } from '../../replica/transport/auth/psk.ts'
+import { NetworkKeys } from '../../replica/transport/auth/psk.ts'
 import type { TransportCallbacks } from '../../replica/transport/frames/types.ts'
 import { TcpTransport } from '../../replica/transport/tcp.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { ShardRoutes } from '../ring/routes.ts'
-import { MAX_MESSAGE_BYTES, ShardChannels } from './channels.ts'
+import { type Channel, MAX_MESSAGE_BYTES, ShardChannels } from './channels.ts'
 import { ShardLinks } from './links.ts'
 
 const CALL_TIMEOUT_MS = 60_000
@@ -26,8 +26,8 @@ async function startReplica(
   deploymentId = DEPLOYMENT_ID,
   key = 'key',
 ) {
-  const keys = [derivePsk(key)]
-  const security = { keys: () => keys }
+  const keys = new NetworkKeys([key])
+  const security = { keys }
   const callbacks = { onQuery: async () => new Uint8Array(0), onIncomingRejected: () => {} }
   const transport = new TcpTransport({
     localIdentity: { clusterId: '', id: 0, name: 'r', maxClusterVersion: 6, incarnation: 0 },
@@ -58,7 +58,7 @@ async function startReplica(
   t.after(stop)
   channels.handleCalls('echo', (request) => request)
   channels.handleJsonCalls('address', () => address)
-  return { channels, links, routes, address, state, stop }
+  return { channels, links, routes, address, state, keys, stop }
 }
 
 test('a call carries messages of any size up to the limit, and reports failures', async (t) => {
@@ -99,6 +99,36 @@ test('a replica with another network key or of another deployment gets no link',
   await assert.rejects(callFrom(DEPLOYMENT_ID, 'another key'), /wrong network key/)
   await assert.rejects(callFrom(OTHER_DEPLOYMENT_ID, 'key'), /belongs to another deployment/)
 })
+
+for (const side of ['dialing', 'accepting'] as const) {
+  test(`a link carries nothing after the ${side} replica removes its key`, async (t) => {
+    const replicas = { dialing: await startReplica(t, [], 0), accepting: await startReplica(t, [], 1) }
+    const { address, channels } = replicas.accepting
+    const ends = [
+      replicas.dialing.channels.open(address, 'stream'),
+      await new Promise<Channel>((resolve) => channels.listen('stream', resolve)),
+    ]
+    replicas[side].keys.replace(['new key'])
+    for (const end of ends) end.send(Uint8Array.of(1))
+    for (const end of ends)
+      assert.equal(
+        await new Promise((resolve) => end.receive({ onMessage: resolve, onClose: resolve })),
+        'the connection to its replica was lost',
+      )
+  })
+
+  test(`a handshake fails if the ${side} replica removes its key meanwhile`, async (t) => {
+    const replicas = { dialing: await startReplica(t, [], 0), accepting: await startReplica(t, [], 1) }
+    const { address, keys } = replicas.accepting
+    // The accepting replica looks up the key when the ClientHello arrives.
+    const findAndRemove = () => {
+      queueMicrotask(() => replicas[side].keys.replace(['new key']))
+      return keys.accepted[0]
+    }
+    t.mock.method(keys, 'find', findAndRemove, { times: 1 })
+    await assert.rejects(replicas.dialing.channels.callJson(address, 'address', null), /is unavailable/)
+  })
+}
 
 test('a new shard can only register until it has learned the deployment ID', async (t) => {
   const { address } = await startReplica(t, [], 0)

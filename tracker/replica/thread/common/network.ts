@@ -330,7 +330,7 @@ export class Network {
 
   /** A hash that identifies the active network key. */
   get networkKeyFingerprint(): string {
-    return this.credentials.keys()[0]?.identity.replace(/^skep-/, '') ?? ''
+    return this.credentials.keys.accepted[0]?.identity.replace(/^skep-/, '') ?? ''
   }
 
   /** Sends one query to the replica at `address` (`host:port`) and returns the response. */

@@ -17,7 +17,7 @@ import {
 } from '../tcp.case.ts'
 import { clusterCa, replicaPem, untrustedCa } from './certificates.case.ts'
 import { type CertificatePems, certificateClientOptions, dnsNamesMatchMember } from './certificates.ts'
-import { derivePsk, pskServerOptions } from './psk.ts'
+import { pskServerOptions } from './psk.ts'
 import {
   CA_REMOVAL_GRACE_MS,
   type CertificateConfig,
@@ -222,7 +222,7 @@ test('certificates and CAs rotate without dropping connections, and removing a C
 
 test('the key port presents no certificate, because one would admit clients without the key', async () => {
   const both = createServer({
-    ...pskServerOptions(() => [derivePsk(NETWORK_KEY)]),
+    ...pskServerOptions(credentialsWithKeys(NETWORK_KEY).keys),
     ...clusterCa.issue({ names: ['r1'], days: 1 }),
   })
   const came = once(both, 'secureConnection')

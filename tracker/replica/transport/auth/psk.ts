@@ -9,6 +9,7 @@
 // Session resumption is disabled, because a session ticket would keep working after its key was removed.
 
 import { constants, hkdfSync } from 'node:crypto'
+import type { Socket } from 'node:net'
 import type { TLSSocket, ConnectionOptions as TlsConnectOptions, TlsOptions } from 'node:tls'
 
 export type Psk = {
@@ -28,17 +29,39 @@ export const derivePsk = (networkKey: string): Psk => ({
   key: Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key v1', 32)),
 })
 
-/** Parses a key file with one key per line, ignoring blank lines. Throws if it has no keys or too many. */
-export const parseNetworkKeyFile = (text: string): readonly Psk[] => {
-  const lines = text.split(/\r?\n/).filter((line) => line.trim() !== '')
-  if (lines.length === 0)
-    throw new Error('no network key found: replicas need a shared key to connect to each other')
-  if (lines.length > MAX_NETWORK_KEYS)
-    throw new Error(
-      `found ${lines.length} network keys, but the maximum is ${MAX_NETWORK_KEYS}; a key rotation needs only two`,
-    )
-  return lines.map((line) => derivePsk(line.trim()))
+/** The network keys that a replica accepts, and the connections that each of them authenticated. */
+export class NetworkKeys {
+  /** The accepted keys, the primary one first. */
+  accepted: readonly Psk[]
+  private readonly identityBySocket = new Map<Socket, string>()
+
+  constructor(keys: readonly string[]) {
+    this.accepted = keys.map(derivePsk)
+  }
+
+  /** Changes the accepted keys. When it returns, no connection of a removed key can send or receive. */
+  replace(keys: readonly string[]): void {
+    this.accepted = keys.map(derivePsk)
+    for (const [socket, identity] of this.identityBySocket) this.closeIfRemoved(socket, identity)
+  }
+
+  find(identity: string): Psk | undefined {
+    return this.accepted.find((key) => key.identity === identity)
+  }
+
+  /** Destroys the socket with an error as soon as its key is not accepted, which may be now. */
+  closeOnRemoval(socket: Socket, identity: string): void {
+    this.identityBySocket.set(socket, identity)
+    socket.once('close', () => this.identityBySocket.delete(socket))
+    this.closeIfRemoved(socket, identity)
+  }
+
+  private closeIfRemoved(socket: Socket, identity: string): void {
+    if (this.find(identity) === undefined) socket.destroy(new Error(KEY_REMOVED_MESSAGE))
+  }
 }
+
+export const KEY_REMOVED_MESSAGE = 'the network key of the connection was removed'
 
 const COMMON_TLS_OPTIONS = {
   minVersion: 'TLSv1.3',
@@ -52,27 +75,15 @@ const pskIdentityBySocket = new WeakMap<object, string>()
 /** Returns the PSK identity that a client presented, valid or not, or '' if it presented none. */
 export const presentedPskIdentity = (socket: object): string => pskIdentityBySocket.get(socket) ?? ''
 
-/**
- * Returns options for `tls.createServer`. `keys` is called for each handshake, so that key changes take
- * effect.
- */
-export const pskServerOptions = (keys: () => readonly Psk[]): TlsOptions => ({
+/** Returns options for `tls.createServer`. */
+export const pskServerOptions = (keys: NetworkKeys): TlsOptions => ({
   ...COMMON_TLS_OPTIONS,
   secureOptions: constants.SSL_OP_NO_TICKET,
   pskCallback: (socket: TLSSocket, identity: string) => {
     pskIdentityBySocket.set(socket, identity)
-    return keys().find((k) => k.identity === identity)?.key ?? null
+    return keys.find(identity)?.key ?? null
   },
 })
-
-/**
- * Returns true if the client presented one of `keys`, and false if its key has been removed since the
- * handshake began.
- */
-export const presentedValidKey = (socket: object, keys: readonly Psk[]): boolean => {
-  const identity = pskIdentityBySocket.get(socket)
-  return identity !== undefined && keys.some((k) => k.identity === identity)
-}
 
 /**
  * Returns options for `tls.connect`. No CA is trusted, so only the key can authenticate the server. `name` is

@@ -7,7 +7,7 @@
 
 import type { Address } from '../frames/types.ts'
 import { type CertificatePems, trustedCaFingerprints } from './certificates.ts'
-import type { Psk } from './psk.ts'
+import type { NetworkKeys, Psk } from './psk.ts'
 
 export type CertificateConfig = {
   /** Returns the active certificate and trusted CAs. Called for each handshake. */
@@ -24,8 +24,7 @@ export type CertificateConfig = {
 }
 
 export type Credentials = {
-  /** Returns the active network keys, the primary one first. Called for each handshake. */
-  readonly keys: () => readonly Psk[]
+  readonly keys: NetworkKeys
   readonly certificates?: CertificateConfig | null
 }
 
@@ -46,7 +45,7 @@ export const dialRoutesTo = (
 ): readonly DialRoute[] => {
   if (security === 'plain') return [{ address, auth: 'plain' }]
   const { keys, certificates } = security
-  const byKey = keys().map((auth): DialRoute => ({ address, auth }))
+  const byKey = keys.accepted.map((auth): DialRoute => ({ address, auth }))
   if (certificates === undefined || certificates === null) return byKey
   const certificateRoute = (port: number): DialRoute => ({
     address: { host: address.host, port },
@@ -102,6 +101,6 @@ export type CredentialId = string
 export const isCredentialActive = (security: TransportSecurity, credential: CredentialId): boolean =>
   security === 'plain' ||
   (security.certificates?.rejectsNetworkKey !== true &&
-    security.keys().some((k) => k.identity === credential)) ||
+    security.keys.accepted.some((k) => k.identity === credential)) ||
   (security.certificates != null &&
     trustedCaFingerprints(security.certificates.currentPems()).has(credential))
