@@ -119,10 +119,6 @@ async function completions(args: string[]): Promise<number> {
 }
 
 async function run(args: string[]): Promise<number> {
-  if (process.env.XDP_USER)
-    (await import('./tracker/frontend/udp/xdp/capabilities.ts')).switchFromRootToXdpUser(
-      args[0] === 'tracker',
-    )
   const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
   const program = newCommand('skep', 'A highly available BitTorrent tracker, replicated with Raft.')

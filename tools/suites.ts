@@ -48,7 +48,6 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     agent: ['File transfer speed, compared with other clients', 'load/bench/agent/main.ts'],
     cluster: ['Replication cost and failover time', 'load/bench/cluster/main.ts'],
     dataset: ['Distribution of a Torrent resource to 16 agents', 'load/bench/dataset/main.ts'],
-    engines: ['AF_XDP compared with sockets', 'load/bench/engines/main.ts'],
     failure: ['Client latency during cluster faults', 'load/bench/failure/main.ts'],
     flood: ['Client latency during a flood', 'load/bench/flood/main.ts'],
     footprint: ['Startup time, idle CPU and memory', 'load/bench/footprint/main.ts'],

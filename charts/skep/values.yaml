@@ -148,9 +148,6 @@ cluster:
     secretName: null
   # -- Whether clients need a passkey: off, optional or required. If unset, the value set with `skep ctl settings` applies.
   passkeys: null
-  xdp:
-    # -- Node interface on which to serve UDP announces with AF_XDP (experimental), such as eth0. Disabled if unset. Requires cluster.hostNetwork, and bypasses the node's firewall, connection tracking and NetworkPolicies.
-    interface: null
   multicast:
     # -- Run a sidecar that lets clients on the nodes' local network discover and query the cluster by multicast. Uses host networking and requires one node per replica.
     enabled: false

@@ -96,9 +96,6 @@ test('the bundle is used only while it matches the sources', (t) => {
   utimesSync(lock, 0, 0)
   assert.equal(run(), `2 bundle ${root}`)
 
-  // After the switch to XDP_USER, the process might be unable to read the rest of the bundle.
-  assert.equal(run({ XDP_USER: '10001' }), `2 sources ${root}`)
-
   const cache = join(root, 'node_modules/.cache')
   for (const folder of ['0', '1']) rmSync(join(cache, 'skep-bundle', folder), { recursive: true })
   assert.equal(run(), `2 bundle ${root}`)

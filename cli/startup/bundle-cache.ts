@@ -36,8 +36,6 @@ export function fileStamp(path: string): string {
  */
 export function cachedBundleUrl(root: string): string | null {
   if (process.env.NODE_DISABLE_COMPILE_CACHE || process.env.NODE_V8_COVERAGE) return null
-  // This process is about to switch to another user, who may be unable to read the cache.
-  if (process.env.XDP_USER) return null
   try {
     if (![BUNDLER_SCRIPT, BUNDLER_PACKAGE].every((path) => fs.existsSync(join(root, path)))) return null
     // A bundle refers to the checkout by relative paths, which a symbolic link would redirect.

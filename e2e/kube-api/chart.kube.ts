@@ -632,8 +632,6 @@ describe('Helm chart', () => {
     )
     assert.match(closed, /https:\/\/ADDRESS:8168[\s\S]*ctl passkeys add/)
     assert.match(await notes(...toSetFlags({ 'cluster.multicast.enabled': true })), /skep discover/)
-    const xdp = toSetFlags({ 'cluster.hostNetwork': true, 'cluster.xdp.interface': 'eth0' })
-    assert.match(await notes(...xdp), /interface eth0 bypass the node's firewall/)
     assert.doesNotMatch(await notes(), /skep discover/)
     assert.match(await notes(), /port-forward service\/skep-http 8168\s+http:\/\/localhost:8168\/app/)
     const paired = { 'cluster.tls.mode': 'optional', 'agents.replicas': 1 }

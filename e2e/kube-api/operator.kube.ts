@@ -114,7 +114,6 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     ['rich', FULL_SPEC],
     ['encrypted', { tls: { mode: 'required' }, replicaTls: { mode: 'required' } }],
     ['multicast', { multicast: { enabled: true, interface: 'eth1' } }],
-    ['xdp', { hostNetwork: true, xdp: { interface: 'eth1' } }],
     ['host', { hostNetwork: true, topologySpread: { nodes: 'Required', zones: 'Required' } }],
   ] as const)
     test(`${name}: one reconcile creates all objects, and they show no drift`, async () => {

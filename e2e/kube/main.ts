@@ -58,7 +58,6 @@ import { platformScenario } from './scenarios/platform.ts'
 import { shardsScenario } from './scenarios/shards.ts'
 import { rollbackScenario, rolloutScenario, upgradeScenario } from './scenarios/upgrade.ts'
 import { webUiScenario } from './scenarios/web-ui.ts'
-import { xdpScenario } from './scenarios/xdp.ts'
 
 /**
  * Scenarios in execution order. Those that install their own cluster come first, then `create`, and
@@ -86,7 +85,6 @@ const SCENARIOS: readonly Scenario[] = [
   shardsScenario,
   rolloutScenario,
   multicastScenario,
-  xdpScenario,
   releaseScenario,
   volumeLossScenario,
   twoCrashesScenario,

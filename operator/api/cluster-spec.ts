@@ -51,19 +51,18 @@ const byteQuantityAtLeast = (path: string, min: string, example: string) =>
 const LOOPBACK_REJECTED_MESSAGE = 'cannot be lo: other hosts cannot reach the loopback interface'
 
 /** Schema of a network interface name other than `lo`. Linux limits these names to 15 characters. */
-const interfaceNameSchema = (path: string) =>
-  withCelRules(
-    v.pipe(
-      stringMatching(
-        /^[A-Za-z0-9_][A-Za-z0-9_.@-]*$/,
-        15,
-        (name) =>
-          `"${name}" is not a valid network interface name (at most 15 characters, such as eth0); run ip -br link on a node to list them`,
-      ),
-      v.check((name) => name !== 'lo', LOOPBACK_REJECTED_MESSAGE),
+const INTERFACE_NAME_SCHEMA = withCelRules(
+  v.pipe(
+    stringMatching(
+      /^[A-Za-z0-9_][A-Za-z0-9_.@-]*$/,
+      15,
+      (name) =>
+        `"${name}" is not a valid network interface name (at most 15 characters, such as eth0); run ip -br link on a node to list them`,
     ),
-    { rule: "self != 'lo'", message: `${path} ${LOOPBACK_REJECTED_MESSAGE}` },
-  )
+    v.check((name) => name !== 'lo', LOOPBACK_REJECTED_MESSAGE),
+  ),
+  { rule: "self != 'lo'", message: `spec.multicast.interface ${LOOPBACK_REJECTED_MESSAGE}` },
+)
 
 const containerResourcesSchema = (requests: string, limits: string) => {
   const quantities = v.record(STRING_SCHEMA, v.union([STRING_SCHEMA, v.number()]))
@@ -220,14 +219,6 @@ const SERVICES_SCHEMA = v.object({
   ),
 })
 
-const XDP_SCHEMA = v.object({
-  interface: optionalField(
-    interfaceNameSchema('spec.xdp.interface'),
-    'Node network interface on which to receive announces with AF_XDP, such as eth0. Requires ' +
-      'hostNetwork, and the container starts as root. If unset, regular sockets are used.',
-  ),
-})
-
 const MULTICAST_GROUP_SCHEMA = stringMatching(
   /^(22[4-9]|23[0-9])(\.[0-9]{1,3}){3}:[0-9]{1,5}$/,
   21,
@@ -242,7 +233,7 @@ const MULTICAST_SCHEMA = v.object({
     'Run a multicast sidecar next to each replica. This implies hostNetwork and one node per replica.',
   ),
   interface: optionalField(
-    interfaceNameSchema('spec.multicast.interface'),
+    INTERFACE_NAME_SCHEMA,
     'Node network interface to listen on, such as eth1. It must have the same name on every node. ' +
       'Defaults to the interface of the default route.',
   ),
@@ -554,12 +545,6 @@ const SPEC_FIELDS_SCHEMA = v.object({
     "Run the pods in the host's network namespace, which avoids all address translation. Each replica " +
       'then needs its own node.',
   ),
-  xdp: fieldWithOperatorDefault(
-    XDP_SCHEMA,
-    {},
-    "Serve UDP announces with AF_XDP (experimental) for higher throughput per core. This traffic bypasses the node's " +
-      'firewall, connection tracking and NetworkPolicies.',
-  ),
   multicast: fieldWithCrdDefault(
     MULTICAST_SCHEMA,
     {},
@@ -702,12 +687,6 @@ export const CLUSTER_SPEC_SCHEMA = withCelRules(
     message:
       'spec.topologySpread.nodes cannot be Off with spec.hostNetwork: replicas on the same node would need the same ports',
     fieldPath: '.topologySpread.nodes',
-  },
-  {
-    rule: 'self.hostNetwork || !has(self.xdp) || !has(self.xdp.interface)',
-    message:
-      "spec.xdp.interface requires spec.hostNetwork: traffic to a pod network has already passed through the node's network stack",
-    fieldPath: '.xdp.interface',
   },
   {
     rule: "!self.multicast.enabled || self.topologySpread.nodes != 'Off'",

@@ -43,17 +43,16 @@ const tlsModeOrDefault = ({ mode, secretName }: NonNullable<TrackerClusterSpec['
   mode ?? (secretName === undefined ? 'off' : 'optional')
 
 /**
- * Returns the spec that pods are built from, with the planner's decisions on AF_XDP, TLS and multicast
+ * Returns the spec that pods are built from, with the planner's decisions on TLS and multicast
  * applied. Multicast forces host networking and one replica per node. If multicast was rejected
  * (plan/multicast.ts) or a certificate is missing (plan/certificates.ts), the rest of the spec still applies.
  */
 export const specWithDecisionsApplied = (
   requested: SpecWithDefaults,
-  { hasMulticastSidecar, usesXdp, clientTlsMode, replicaTlsMode, replicaTlsSecretName }: OwnedObjectDecisions,
+  { hasMulticastSidecar, clientTlsMode, replicaTlsMode, replicaTlsSecretName }: OwnedObjectDecisions,
 ): SpecWithDefaults => {
   const s = {
     ...requested,
-    xdp: usesXdp ? requested.xdp : {},
     tls: { ...requested.tls, mode: clientTlsMode },
     replicaTls: {
       mode: replicaTlsMode,

@@ -289,8 +289,6 @@ export type ReplicaStatusReport = {
   readonly isDiskFull: boolean
   /** The number of shards, and of the read replicas that this one should have. Absent without sharding. */
   readonly shard?: { readonly shardCount: number; readonly readReplicas: number }
-  /** Why AF_XDP is inactive. Empty if it is active, and null if the replica does not report on it. */
-  readonly xdpInactiveReason: string | null
   readonly certificates: readonly LoadedCertificateStatus[]
 }
 

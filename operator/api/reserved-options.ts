@@ -8,7 +8,6 @@ export const SPEC_FIELD_BY_RESERVED_OPTION: Readonly<Record<string, string>> = {
   id: '',
   host: '',
   'udp-port': 'spec.services.udp.port',
-  'udp-interface': 'spec.xdp.interface',
   'http-port': 'spec.services.http.port',
   'health-port': '',
   'control-host': '',

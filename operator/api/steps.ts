@@ -23,8 +23,6 @@ export type OwnedObjectDecisions = {
   readonly serviceTargetPodOrdinals: readonly number[]
   /** True if pods get the multicast sidecar, because it is requested and can work. */
   readonly hasMulticastSidecar: boolean
-  /** True if replicas use AF_XDP, because it is requested and the image supports it. */
-  readonly usesXdp: boolean
   /** TLS mode for client connections: the one in the spec, or `off` until a certificate exists. */
   readonly clientTlsMode: TlsMode
   /** TLS mode between replicas. A change between `off` and `required` first passes through `optional`. */

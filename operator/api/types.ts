@@ -387,6 +387,5 @@ export const CONDITION_TYPES = [
   'ClientIPPreserved',
   'MulticastReady',
   'CertificatesReady',
-  'XdpReady',
 ] as const
 export type ConditionType = (typeof CONDITION_TYPES)[number]

@@ -33,7 +33,6 @@ export const validateCluster = (resource: TrackerCluster): readonly FieldError[]
     checkReplicaAndVoterCounts,
     checkMemoryLimit,
     checkServicePorts,
-    checkXdpSettings,
     checkMulticastSettings,
     checkTlsSettings,
     checkTrackerOptionNames,
@@ -119,22 +118,6 @@ const checkServicePorts = (s: SpecWithDefaults, report: ReportFieldError): void 
       'spec.services.udp.port',
       `port ${SIDECAR_TO_REPLICA_UDP_PORT} is reserved for the replicas' internal use`,
     )
-}
-
-const checkXdpSettings = (
-  { xdp: { interface: name }, hostNetwork, options }: SpecWithDefaults,
-  report: ReportFieldError,
-): void => {
-  if (name !== undefined && !hostNetwork)
-    report(
-      'spec.xdp.interface',
-      "requires spec.hostNetwork: traffic to a pod network has already passed through the node's network stack",
-    )
-  const engine = options['udp-engine']
-  if (engine === 'xdp')
-    report('spec.options.udp-engine', 'xdp is set by the operator: use spec.xdp.interface')
-  else if (engine !== undefined && name !== undefined)
-    report('spec.options.udp-engine', 'conflicts with spec.xdp: remove this option')
 }
 
 const checkMulticastSettings = (

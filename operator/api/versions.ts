@@ -5,7 +5,6 @@
 export const MIN_VERSION_BY_FEATURE = {
   multicast: [0, 3, 0],
   tls: [0, 4, 0],
-  xdp: [0, 5, 0],
   statsPort: [0, 5, 0],
   shards: [0, 5, 0],
 } as const

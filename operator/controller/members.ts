@@ -256,24 +256,12 @@ const toStatusReport = (s: StatusResponse): ReplicaStatusReport => {
     swarmTableUsedFraction: swarmTableUtilizationOf(table),
     isDiskFull: disk?.full ?? false,
     ...(s.shard === undefined ? {} : { shard: s.shard }),
-    xdpInactiveReason: parseXdpInactiveReason(s.warnings),
     certificates: s.certificates.map(({ use, expiresAt, error }) => ({
       purpose: use === 'replica' ? 'replica-tls' : 'tls',
       expiresAtMs: Number(expiresAt) * 1000,
       error,
     })),
   }
-}
-
-/**
- * Extracts the AF_XDP state from a replica's warnings: the reason it is inactive, '' if it is active, or null
- * if it was not requested. With AF_XDP a replica always warns, either about the firewall or that it is
- * inactive. Replicas of version 0.4.0 write "not in force" instead of "not active".
- */
-export const parseXdpInactiveReason = (warnings: readonly string[]): string | null => {
-  const warning = warnings.find((one) => one.includes('--udp-engine xdp'))
-  if (warning === undefined) return null
-  return /is not (?:active|in force)[^:]*: (.+)/.exec(warning)?.[1]?.slice(0, MAX_REPORTED_ERROR_LENGTH) ?? ''
 }
 
 /** Returns the higher of the torrent and peer table utilizations, from 0 to 1. */

@@ -258,7 +258,7 @@ const statusReportFromCase = (
   const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
   for (const { key } of flags)
     if (
-      !/^(joining|removed|cluster|term|leader|changing|age|keys|commit|last|notready|draining|voters|id|xdp)$/.test(
+      !/^(joining|removed|cluster|term|leader|changing|age|keys|commit|last|notready|draining|voters|id)$/.test(
         key,
       )
     )
@@ -304,7 +304,6 @@ const statusReportFromCase = (
     peerCount: 100,
     swarmTableUsedFraction: Number(lines.get('table') ?? 0),
     isDiskFull: false,
-    xdpInactiveReason: of('xdp') ?? null,
   }
 }
 
@@ -524,12 +523,7 @@ const formatStep = (step: ReconcileStep): string => {
       const modes = [`tls=${d.clientTlsMode}`, `replicaTls=${d.replicaTlsMode}`].filter(
         (mode) => !mode.endsWith('=off'),
       )
-      const more = [
-        lead,
-        ...(d.hasMulticastSidecar ? ['multicast'] : []),
-        ...(d.usesXdp ? ['xdp'] : []),
-        ...modes,
-      ].join(' ')
+      const more = [lead, ...(d.hasMulticastSidecar ? ['multicast'] : []), ...modes].join(' ')
       return `bootstrap=${d.bootstrapMode} size=${d.replicasWhenNotHibernated}${kind === 'apply' ? ` replicas=${d.statefulSetReplicas}` : ''}${more}`
     }
     if (key === 'objects')

@@ -23,7 +23,6 @@ import {
   tolerableVoterFailures,
   votersOf,
 } from './view.ts'
-import { xdpReadyCondition } from './xdp.ts'
 
 /** The Stalled condition becomes True after the operator has waited this long for the same reason. */
 const STALLED_AFTER_WAITING_MS = 600_000
@@ -81,7 +80,6 @@ export const computeClusterConditions = (
     ClientIPPreserved: clientIPPreservedCondition(v),
     MulticastReady: multicastReadyCondition(v),
     CertificatesReady: certificatesReadyCondition(v),
-    XdpReady: xdpReadyCondition(v),
   }
   return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : withTransitionTime(v, type, s)))
 }

@@ -9,7 +9,6 @@ import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
 import { certificatesAllowPodStart, decidePodTlsSettings } from './certificates.ts'
 import { shouldAddMulticastSidecar } from './multicast.ts'
-import { shouldUseXdp } from './xdp.ts'
 
 /** The observed cluster state without `driftedObjects`, which is computed from this file's decisions. */
 type DecisionInput = Omit<ObservedCluster, 'driftedObjects'>
@@ -40,7 +39,6 @@ export const decideOwnedObjects = (observed: DecisionInput): OwnedObjectDecision
     replicasWhenNotHibernated,
     serviceTargetPodOrdinals: currentServiceTargetOrdinals(observed),
     hasMulticastSidecar: shouldAddMulticastSidecar(observed),
-    usesXdp: shouldUseXdp(observed),
     ...decidePodTlsSettings(observed),
     mayStartPods: isRestoreDoneOrNotNeeded(observed) && certificatesAllowPodStart(observed),
   }

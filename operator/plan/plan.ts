@@ -227,7 +227,7 @@ const stateHashedToDetectRepeats = (v: PlannerView): unknown => [
     []),
 ]
 
-const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/
+const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady)$/
 
 const kubeEventsToRecord = (
   v: PlannerView,

@@ -1,5 +1,5 @@
 // Builds a replica's pod template. The pod runs as non-root with a read-only root file system, no
-// capabilities (except those that xdp.ts adds) and no API token. All ordinals share the template; per-pod
+// capabilities and no API token. All ordinals share the template; per-pod
 // options are in the ConfigMap file named after the pod. Socket receive buffer limits must be raised on the
 // node, not by the pod.
 
@@ -34,7 +34,6 @@ import {
   imageSupportsHealthPort,
   NETWORK_KEY_MOUNT_PATH,
 } from './config.ts'
-import { xdpContainerAdditions } from './xdp.ts'
 
 /** UID of the image's user. It is numeric so that the kubelet can verify `runAsNonRoot`. */
 const CONTAINER_UID = 10001
@@ -142,7 +141,6 @@ export const buildPodTemplate = (
 
 const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object => {
   const { udp, http } = containerPorts(s)
-  const xdp = xdpContainerAdditions(s, Number(s.pod.securityContext?.runAsUser ?? CONTAINER_UID))
   return {
     name: 'tracker',
     image: imageReferenceOf(s),
@@ -152,11 +150,10 @@ const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object
       '--config',
       `${CONFIG_MOUNT_PATH}/$(POD_NAME).json`,
       ...trackerTlsFlags(s),
-      ...xdp.trackerFlags,
       // This is a flag because an older image may read the shared ConfigMap during an upgrade.
       ...(hidesStats ? ['--stats-port=health'] : []),
     ],
-    env: [{ name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }, ...xdp.env],
+    env: [{ name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }],
     ports: [
       { name: 'udp', containerPort: udp, protocol: 'UDP' },
       { name: 'http', containerPort: http, protocol: 'TCP' },
@@ -170,7 +167,7 @@ const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object
       { name: 'control', containerPort: CONTROL_API_PORT, protocol: 'TCP' },
     ],
     resources: containerResources(s),
-    securityContext: { ...containerSecurityContextOf(s), ...xdp.securityContext },
+    securityContext: containerSecurityContextOf(s),
     // /livez succeeds while the replica waits to join, so that a waiting pod is not killed. The long startup
     // probe allows for log replay. Probes use a dedicated port, which an HTTP flood cannot delay.
     startupProbe: httpProbe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),

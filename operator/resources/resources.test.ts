@@ -68,7 +68,6 @@ const objectDecisionsFromTestCase = (c: Case): OwnedObjectDecisions => {
       .filter((t) => t !== '')
       .map(Number),
     hasMulticastSidecar: c.input.includes('"multicast"'),
-    usesXdp: true,
     clientTlsMode: withSpecDefaults(specFromTestCase(c), '').tls.mode,
     replicaTlsMode: withSpecDefaults(specFromTestCase(c), '').replicaTls.mode,
     replicaTlsSecretName:
@@ -162,7 +161,6 @@ test('the pod template depends on tracker options such as keepalive, but not on 
       replicasWhenNotHibernated: 3,
       serviceTargetPodOrdinals: [],
       hasMulticastSidecar: false,
-      usesXdp: false,
       clientTlsMode: 'off',
       replicaTlsMode: 'off',
       replicaTlsSecretName: '',
@@ -200,7 +198,6 @@ test('an existing volume claim template is never changed', () => {
     replicasWhenNotHibernated: 3,
     serviceTargetPodOrdinals: [],
     hasMulticastSidecar: false,
-    usesXdp: false,
     clientTlsMode: 'off',
     replicaTlsMode: 'off',
     replicaTlsSecretName: '',
@@ -246,7 +243,6 @@ test('network keys round-trip through a Secret and do not affect its hash annota
         replicasWhenNotHibernated: 1,
         serviceTargetPodOrdinals: [],
         hasMulticastSidecar: false,
-        usesXdp: false,
         clientTlsMode: 'off',
         replicaTlsMode: 'off',
         replicaTlsSecretName: '',

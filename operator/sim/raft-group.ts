@@ -455,7 +455,6 @@ export class RaftGroup {
       peerCount: 0,
       swarmTableUsedFraction: 0,
       isDiskFull: false,
-      xdpInactiveReason: null,
     }
   }
 

@@ -347,20 +347,3 @@ test('multi-replica options are validated, and a single replica needs none of th
   assert.equal(advertisedReplicaAddressOf(joins), '10.0.0.9:5560')
   assert.equal(isMultiReplica(configFromFlags()), false)
 })
-
-test('the AF_XDP engine requires an interface, a non-zero port and responses small enough to avoid fragmentation', () => {
-  const xdp = ['--udp-engine', 'xdp', '--udp-interface', 'eth0']
-  assert.equal(configFromFlags(...xdp).udpInterface, 'eth0')
-  const cases: [string[], RegExp][] = [
-    [['--udp-engine', 'xdp'], /--udp-engine xdp needs --udp-interface NAME/],
-    [['--udp-interface', 'eth0'], /--udp-interface needs --udp-engine xdp/],
-    [[...xdp, '--udp-port', '0'], /needs a --udp-port that is not 0/],
-    [[...xdp, '--udp-max-response-size', '1400'], /--udp-max-response-size must be at most 1232/],
-  ]
-  for (const [args, expected] of cases)
-    assert.throws(
-      () => configFromFlags(...args),
-      (error) => error instanceof UsageError && expected.test(error.message),
-      args.join(' '),
-    )
-})

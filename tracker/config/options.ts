@@ -15,7 +15,6 @@ import {
   NAME,
   NETWORKS,
   OPTIONAL_FILE,
-  OPTIONAL_INTERFACE,
   optionalCountOption,
   PORT,
   SWITCH,
@@ -268,21 +267,6 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     default: defaultUdpWorkerCount(),
     defaultText: 'the number of cores minus one, from 1 to 8',
     description: 'Number of threads that serve UDP.',
-  },
-  udpEngine: {
-    flag: 'udp-engine',
-    group: 'udp',
-    type: choiceOption('auto', 'mmsg', 'dgram', 'xdp'),
-    default: 'auto',
-    description:
-      "UDP implementation: mmsg uses recvmmsg batches on Linux, dgram uses Node's sockets, and xdp (experimental) uses AF_XDP on --udp-interface. xdp has the highest throughput per core, but announces bypass the host's firewall.",
-  },
-  udpInterface: {
-    flag: 'udp-interface',
-    group: 'udp',
-    type: OPTIONAL_INTERFACE,
-    default: null,
-    description: 'Network interface for --udp-engine xdp.',
   },
   udpMaxResponseBytes: {
     flag: 'udp-max-response-size',

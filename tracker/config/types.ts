@@ -67,8 +67,6 @@ export type TrackerConfig = {
   readonly denyNetworksFile: string | null
   readonly floodThreshold: number
   readonly udpWorkerCount: number
-  readonly udpEngine: 'auto' | 'mmsg' | 'dgram' | 'xdp'
-  readonly udpInterface: string | null
   readonly udpMaxResponseBytes: number
   readonly udpReceiveBufferBytes: number
   readonly udpBatchDelayMicroseconds: number

@@ -8,7 +8,6 @@ export function optionConflictError(config: TrackerConfig): string | null {
   const checks = [
     valueConflictError,
     portConflictError,
-    udpEngineError,
     tlsError,
     membershipOptionsError,
     shardOptionsError,
@@ -44,25 +43,6 @@ function portConflictError(config: TrackerConfig): string | null {
   if (proxiedUdpPort !== 0 && proxiedUdpPort === udpPort)
     return `--udp-port and --proxied-udp-port are both ${udpPort}, but must be different UDP ports`
   return null
-}
-
-/**
- * Largest UDP payload that is never fragmented: the minimum IPv6 MTU of 1,280 bytes, less 48 bytes of
- * headers.
- */
-const MAX_UNFRAGMENTED_UDP_BYTES = 1232
-
-function udpEngineError({
-  udpEngine,
-  udpInterface,
-  udpPort,
-  udpMaxResponseBytes,
-}: TrackerConfig): string | null {
-  if (udpEngine !== 'xdp') return udpInterface === null ? null : '--udp-interface needs --udp-engine xdp'
-  if (udpInterface === null) return '--udp-engine xdp needs --udp-interface NAME, such as eth0'
-  if (udpMaxResponseBytes > MAX_UNFRAGMENTED_UDP_BYTES)
-    return `--udp-engine xdp cannot fragment datagrams, so --udp-max-response-size must be at most ${MAX_UNFRAGMENTED_UDP_BYTES}`
-  return udpPort === 0 ? '--udp-engine xdp needs a --udp-port that is not 0' : null
 }
 
 function tlsError({ tls, tlsCertFile, tlsKeyFile, hsts }: TrackerConfig): string | null {

@@ -36,14 +36,7 @@ export const eventfd = libc.func('int eventfd(uint32_t, int)')
 export const clockGettime = libc.func('int clock_gettime(int, uintptr_t)')
 /** Returns the index of a network interface, or 0 if no interface has this name. */
 export const interfaceIndex = libc.func('uint32_t if_nametoindex(const char *)')
-/** sendto(2). The tracker calls it without address or data, to make an AF_XDP socket transmit its TX ring. */
-export const sendto = libc.func('int64_t sendto(int, uintptr_t, size_t, int, uintptr_t, uint32_t)')
-export const fcntl = libc.func('int fcntl(int, int, int)')
-export const prctl = libc.func('int prctl(int, uintptr_t, uintptr_t, uintptr_t, uintptr_t)')
-export const prlimit = libc.func('int prlimit(int, int, uintptr_t, uintptr_t)')
 export const madvise = libc.func('int madvise(uintptr_t, size_t, int)')
-const munmap = libc.func('int munmap(uintptr_t, size_t)')
-const mmap = libc.func('uintptr_t mmap(uintptr_t, size_t, int, int, int, int64_t)')
 export const syscall4 = libc.func('syscall', 'int64_t', ['int64_t', 'int64_t', 'uintptr_t', 'int64_t'])
 /** malloc_trim(3), which returns free heap memory to the OS. Null if the C library is not glibc. */
 export const mallocTrim = libcFunctionOrNull('int malloc_trim(size_t)')
@@ -65,25 +58,6 @@ export const pointerTo = (view: ArrayBufferView): number => Number(koffi.address
 export const bytesToNextCacheLine = (buffer: ArrayBuffer): number => -pointerTo(new Uint8Array(buffer)) & 63
 /** Returns the errno name of the last call, such as EAGAIN. */
 export const lastErrnoName = (): string => getSystemErrorName(-koffi.errno())
-
-const [PROT_READ_WRITE, MAP_SHARED, MAP_PRIVATE_ANONYMOUS, MAP_POPULATE] = [3, 1, 0x22, 0x8000]
-
-export type MappedMemory = { readonly buffer: ArrayBuffer; readonly address: number; readonly bytes: number }
-
-/**
- * Maps `bytes` of descriptor `fd` from `offset`, or anonymous memory if `fd` is -1. The memory never moves.
- * Returns null on failure, with the cause in errno.
- */
-export function mapMemory(bytes: number, fd = -1, offset = 0): MappedMemory | null {
-  const flags = MAP_POPULATE | (fd < 0 ? MAP_PRIVATE_ANONYMOUS : MAP_SHARED)
-  const address = Number(mmap(0, bytes, PROT_READ_WRITE, flags, fd, offset))
-  // mmap returns MAP_FAILED (-1) on failure, which may be read as a huge unsigned number.
-  if (address < 0 || address > Number.MAX_SAFE_INTEGER) return null
-  return { buffer: koffi.view(BigInt(address), bytes) as ArrayBuffer, address, bytes }
-}
-
-/** Unmaps the memory. Any later access crashes the process. */
-export const unmapMemory = ({ address, bytes }: MappedMemory): void => void munmap(address, bytes)
 
 /**
  * A buffer at a fixed address, for system calls that take pointers to small structures. Always access it

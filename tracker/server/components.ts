@@ -8,7 +8,7 @@ import { formatBytes } from '@skep/cli/options/values.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation.ts'
-import { createEventFd, hasNativeUdp, type UdpWorkers } from '../frontend/udp/start.ts'
+import { createEventFd, type UdpWorkers } from '../frontend/udp/start.ts'
 import { parseMemberAddress } from '../replica/directory/directory.ts'
 import type { ClusterOptions } from '../replica/thread/common/messages.ts'
 import type { CertificatePems } from '../replica/transport/auth/certificates.ts'
@@ -33,9 +33,6 @@ const MAX_QUEUED_PEER_REFRESHES = 65_536
 /** Maximum number of HTTP requests that may wait for a leader. */
 const MAX_HTTP_WAITING_FOR_LEADER = 4096
 
-/** Thrown if `--udp-engine mmsg` is requested but not available. */
-export class UdpEngineUnavailable extends Error {}
-
 /**
  * Maximum number of peer changes that the WebSocket server may have waiting for a Raft commit. Must be a
  * power of two.
@@ -48,11 +45,6 @@ const MAX_QUEUED_WS_PEER_REFRESHES = 16_384
  * end, a message channel for WebRTC signaling, and the queues and channels to other shards.
  */
 export async function allocateSharedMemory(config: TrackerConfig) {
-  if (config.udpEngine === 'mmsg' && !(await hasNativeUdp()))
-    throw new UdpEngineUnavailable(
-      '--udp-engine mmsg is not available on this machine; use --udp-engine auto',
-    )
-  const useDgram = config.udpEngine === 'dgram'
   const buffer = allocateSharedStateBuffer()
   const control = new SharedReplicaState(buffer)
   control.setAnnounceIntervalSeconds(config.intervalSeconds)
@@ -62,11 +54,7 @@ export async function allocateSharedMemory(config: TrackerConfig) {
   const workers: FrontEndRingBuffers[] = []
   while (workers.length < config.udpWorkerCount)
     workers.push(
-      allocateFrontEndRings(
-        MAX_UNCOMMITTED_PEER_CHANGES,
-        MAX_QUEUED_PEER_REFRESHES,
-        await createEventFd(useDgram),
-      ),
+      allocateFrontEndRings(MAX_UNCOMMITTED_PEER_CHANGES, MAX_QUEUED_PEER_REFRESHES, await createEventFd()),
     )
   const changeRingBuffers = allocateFrontEndRings(MAX_UNCOMMITTED_PEER_CHANGES, MAX_QUEUED_PEER_REFRESHES)
   const web = allocateFrontEndRings(MAX_UNCOMMITTED_WS_PEER_CHANGES, MAX_QUEUED_WS_PEER_REFRESHES)
@@ -88,7 +76,6 @@ export async function allocateSharedMemory(config: TrackerConfig) {
       floodThreshold,
     },
     shardChannels: ShardChannels.overPort(channelPorts.port1),
-    useDgram,
     close,
   }
 }
@@ -139,36 +126,11 @@ const udpEndpointForProxiesOf = (config: TrackerConfig, sources: ReadonlyMap<Con
 
 export const udpWarnings = (
   config: TrackerConfig,
-  udp: Pick<UdpWorkers, 'receiveBufferBytes' | 'xdp'> & { readonly ports: { readonly proxiedUdp: number } },
-  xdpError = '',
+  udp: Pick<UdpWorkers, 'receiveBufferBytes'> & { readonly ports: { readonly proxiedUdp: number } },
 ): string[] => [
-  ...xdpWarnings(config, udp.xdp, xdpError),
   ...receiveBufferWarnings(config, udp.receiveBufferBytes),
   ...proxiedUdpPortWarnings(config, udp.ports.proxiedUdp),
 ]
-
-/** Returns warnings about AF_XDP, including that it bypasses the firewall. */
-const xdpWarnings = (
-  config: TrackerConfig,
-  { queueCount, errors }: UdpWorkers['xdp'],
-  reason: string,
-): string[] =>
-  config.udpEngine !== 'xdp'
-    ? []
-    : queueCount === 0
-      ? [
-          `--udp-engine xdp is not active, using ordinary sockets: ${[...errors, reason].find((error) => error !== '')}`,
-        ]
-      : [
-          `with --udp-engine xdp, announces to UDP port ${config.udpPort} on ${config.udpInterface} bypass this machine's firewall, ` +
-            'connection tracking and NetworkPolicies; connect requests do not, and --deny-networks applies to all requests',
-          ...(queueCount < config.udpWorkerCount
-            ? [
-                `${config.udpInterface} has ${queueCount} queues for ${config.udpWorkerCount} workers; the remaining workers serve only ordinary sockets`,
-              ]
-            : []),
-          ...errors.map((error) => `using an ordinary socket for ${error}`),
-        ]
 
 const proxiedUdpPortWarnings = (config: TrackerConfig, port: number): string[] =>
   config.proxiedUdpPort === port

@@ -390,20 +390,6 @@ spec:
                     then needs its own node. Defaults to false.
                   type: boolean
                   default: false
-                xdp:
-                  description: Serve UDP announces with AF_XDP (experimental) for higher throughput per core. This traffic
-                    bypasses the node's firewall, connection tracking and NetworkPolicies.
-                  type: object
-                  properties:
-                    interface:
-                      description: Node network interface on which to receive announces with AF_XDP, such as eth0. Requires
-                        hostNetwork, and the container starts as root. If unset, regular sockets are used.
-                      type: string
-                      pattern: ^[A-Za-z0-9_][A-Za-z0-9_.@-]*$
-                      maxLength: 15
-                      x-kubernetes-validations:
-                        - rule: self != 'lo'
-                          message: "spec.xdp.interface cannot be lo: other hosts cannot reach the loopback interface"
                 multicast:
                   description: Lets clients on the nodes' local network discover and query the cluster by multicast, without
                     knowing its address.
@@ -615,15 +601,14 @@ spec:
                   x-kubernetes-validations:
                     - rule: self.all(name, name.matches('^[a-z][a-z0-9-]*$'))
                       message: spec.options keys must be option names from skep tracker --help-all, without the leading dashes
-                    - rule: "!self.exists(name, name in ['name', 'id', 'host', 'udp-port', 'udp-interface', 'http-port',
-                        'health-port', 'control-host', 'control-port', 'initial-members', 'join',
-                        'peers-file', 'shard', 'shard-join', 'replica-port', 'replica-host',
-                        'replica-address', 'learner', 'max-voters', 'prefer-highest', 'keepalive', 'missed',
-                        'consistency', 'data-dir', 'network-key-file', 'purge-on-stop', 'memory',
-                        'allow-private', 'allow-private-ips', 'tickets', 'passkeys', 'deny-networks', 'tls',
-                        'tls-cert', 'tls-key', 'hsts', 'replica-tls', 'replica-tls-port', 'replica-tls-cert',
-                        'replica-tls-key', 'replica-tls-ca', 'allow-list', 'deny-list', 'trusted-proxies',
-                        'config'])"
+                    - rule: "!self.exists(name, name in ['name', 'id', 'host', 'udp-port', 'http-port', 'health-port',
+                        'control-host', 'control-port', 'initial-members', 'join', 'peers-file', 'shard',
+                        'shard-join', 'replica-port', 'replica-host', 'replica-address', 'learner',
+                        'max-voters', 'prefer-highest', 'keepalive', 'missed', 'consistency', 'data-dir',
+                        'network-key-file', 'purge-on-stop', 'memory', 'allow-private', 'allow-private-ips',
+                        'tickets', 'passkeys', 'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts',
+                        'replica-tls', 'replica-tls-port', 'replica-tls-cert', 'replica-tls-key',
+                        'replica-tls-ca', 'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
                       message: spec.options contains an option that the operator manages; most such options have their own spec
                         field
                 purgeOnDelete:
@@ -871,10 +856,6 @@ spec:
                   message: "spec.topologySpread.nodes cannot be Off with spec.hostNetwork: replicas on the same node would need
                     the same ports"
                   fieldPath: .topologySpread.nodes
-                - rule: self.hostNetwork || !has(self.xdp) || !has(self.xdp.interface)
-                  message: "spec.xdp.interface requires spec.hostNetwork: traffic to a pod network has already passed through
-                    the node's network stack"
-                  fieldPath: .xdp.interface
                 - rule: "!self.multicast.enabled || self.topologySpread.nodes != 'Off'"
                   message: "spec.topologySpread.nodes cannot be Off with spec.multicast: replicas on the same node would need
                     the same ports"

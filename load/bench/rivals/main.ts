@@ -72,7 +72,6 @@ const command = newCommand(
     'Also measure another Skep checkout. Repeatable.',
     (tree, trees: string[] = []) => [...trees, tree],
   )
-  .option('--udp-engine <xdp>', 'Run the engines benchmark instead, with the other options.')
   .option('--json <file>', 'Write the results as JSON.')
   .option('--save', 'Save the tables and raw data in load/results.')
   .option('--seed <n>', 'Seed for the order of the rounds.', integerArgumentParser(0), 1)
@@ -193,10 +192,6 @@ function runHttpBenchmark(): string {
 }
 
 async function main(args: string[]): Promise<number> {
-  if (args.some((arg) => arg.startsWith('--udp-engine'))) {
-    const engines = fileURLToPath(new URL('../engines/main.ts', import.meta.url))
-    return spawnSync(process.execPath, [engines, ...args], { stdio: 'inherit' }).status ?? 1
-  }
   const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()

@@ -16,8 +16,6 @@ import { counterArrayOver, createCounterBuffer, sumCounters, type UdpCounter } f
 import type { ProxyPortOptions } from './socket/open.ts'
 import { UdpOpenError } from './socket/socket.ts'
 import type { UdpWorkerConfig, UdpWorkerStartupMessage, WorkerLimits } from './worker-messages.ts'
-import { assignQueuesToWorker } from './xdp/assignment.ts'
-import type { XdpAttachment } from './xdp/attach.ts'
 
 /**
  * Young generation size of a worker's heap, in MiB. Workers allocate very little, and V8 would otherwise let
@@ -61,13 +59,6 @@ export type UdpOptions = {
   /** Each worker's queue of requests for other shards. If absent, this shard must own every torrent. */
   readonly forwardQueues?: readonly ForwardQueueBuffers[]
   readonly limits?: Partial<WorkerLimits>
-  /**
-   * An AF_XDP interface whose queues are divided among the workers. The regular sockets receive all other
-   * traffic.
-   */
-  readonly xdp?: XdpAttachment | null
-  /** Uses node:dgram even if batched system calls are available. The workers must then have no eventfds. */
-  readonly useDgram?: boolean
 }
 
 export type UdpPorts = {
@@ -78,14 +69,10 @@ export type UdpPorts = {
 
 export type UdpWorkers = {
   readonly ports: UdpPorts
-  /** True if batched system calls are used, false for node:dgram. */
-  readonly usesNativeSockets: boolean
   /** The receive buffer sizes that the kernel granted to the first worker's sockets, in bytes. */
   readonly receiveBufferBytes: readonly number[]
   /** Returns the counters (socket/counters.ts), summed over all workers. */
   counters(): Record<UdpCounter, number>
-  /** The number of queues served by AF_XDP, and the reasons why others are not. */
-  readonly xdp: { readonly queueCount: number; readonly errors: readonly string[] }
   /** Returns warnings that name the busiest networks while datagrams are being dropped. */
   floodWarnings(): string[]
   /** Each worker's shared memory with statistics on the busiest senders (ratelimit/top-talkers.ts). */
@@ -96,42 +83,27 @@ export type UdpWorkers = {
   readonly failed: Promise<Error>
 }
 
-/** True if batched system calls are available. */
-export const hasNativeUdp = (): Promise<boolean> =>
-  import('./socket/mmsg.ts').then(
-    () => true,
-    () => false,
-  )
-
 /**
- * Creates the eventfd that wakes a UDP worker, for its ring buffers. Returns -1 if the worker uses the event
- * loop instead.
+ * Creates the eventfd that wakes a UDP worker, for its ring buffers. Returns -1 if batched system calls are
+ * unavailable. A worker without an eventfd uses node:dgram.
  */
-export async function createEventFd(useDgram = false): Promise<number> {
-  return useDgram || !(await hasNativeUdp()) ? -1 : (await import('./socket/mmsg.ts')).createEventFd()
-}
+export const createEventFd = (): Promise<number> =>
+  import('./socket/mmsg.ts').then(
+    (mmsg) => mmsg.createEventFd(),
+    () => -1,
+  )
 
 /**
  * Starts the workers. Rejects with a UdpOpenError if a port cannot be opened, and then leaves nothing open.
  */
 export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> {
   const { ringBuffersByWorker, hosts } = options
-  const usesNativeSockets = options.useDgram !== true && (await hasNativeUdp())
   if (ringBuffersByWorker.length === 0 || hosts.length === 0)
     throw new RangeError('UDP needs at least one worker and one listen address')
-  if (ringBuffersByWorker.some(({ wakeupEventFd }) => wakeupEventFd >= 0 !== usesNativeSockets))
-    throw new RangeError('UDP workers must have an eventfd if and only if they use native sockets')
-  const { xdp = null } = options
-  const xdpHandle =
-    xdp === null ? null : (await import('./xdp/map-sync.ts')).startMapSync(xdp, hosts, options.storeBuffers)
-  const port = await verifyOrPickFreePort(hosts, options.port).catch((error) => {
-    xdpHandle?.detach()
-    throw error
-  })
+  const port = await verifyOrPickFreePort(hosts, options.port)
   const stopBuffer = new SharedArrayBuffer(4)
   const shared = {
     port,
-    usesNativeSockets,
     limits: { ...DEFAULT_WORKER_LIMITS, ...options.limits },
     stopFlag: stopBuffer,
   }
@@ -144,7 +116,6 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     Atomics.store(new Int32Array(stopBuffer), 0, 1)
     for (const { config } of running) wakeWorker(config.changeRingBuffers)
     await Promise.all(running.map(({ ended }) => ended))
-    xdpHandle?.detach()
   }
   const failed = Promise.race(
     running.map(async ({ ended, config }) => {
@@ -169,13 +140,8 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   }, PACKET_LOSS_CHECK_MS)
   return {
     ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },
-    usesNativeSockets,
     receiveBufferBytes: startup[0]!.receiveBufferBytes,
-    counters: () => addXdpDropsToCounters(sumCounters(counts), xdpHandle?.droppedDatagramCount() ?? 0),
-    xdp: {
-      queueCount: startup.reduce((sum, { xdp }) => sum + xdp.queueCount, 0),
-      errors: startup.flatMap(({ xdp }) => (xdp.error === '' ? [] : [xdp.error])),
-    },
+    counters: () => sumCounters(counts),
     floodWarnings: () => losses.warnings(),
     topTalkers,
     stop,
@@ -183,35 +149,16 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   }
 }
 
-/** Adds the datagrams that the XDP program dropped to the `received` and `deniedNetwork` counters. */
-const addXdpDropsToCounters = (
-  sums: Record<UdpCounter, number>,
-  dropped: number,
-): Record<UdpCounter, number> => ({
-  ...sums,
-  received: sums.received + dropped,
-  deniedNetwork: sums.deniedNetwork + dropped,
-})
-
-type SharedWorkerSettings = {
-  readonly port: number
-  readonly usesNativeSockets: boolean
-  readonly limits: WorkerLimits
-  readonly stopFlag: SharedArrayBuffer
-}
-
 const workerConfigFor = (
   options: UdpOptions,
   i: number,
-  { usesNativeSockets, ...shared }: SharedWorkerSettings,
+  shared: Pick<UdpWorkerConfig, 'port' | 'limits' | 'stopFlag'>,
 ): UdpWorkerConfig => ({
   ...shared,
   threadName: `skep-udp-${i}`,
   hosts: options.hosts,
   proxied: i === 0 ? (options.proxied ?? null) : null,
-  xdp: assignQueuesToWorker(options.xdp ?? null, i, options.ringBuffersByWorker.length),
   reusePort: options.ringBuffersByWorker.length > 1,
-  useDgram: !usesNativeSockets,
   seed: randomInt(1, 2 ** 31),
   store: options.storeBuffers,
   replicaStatus: options.replicaStatus,

@@ -120,10 +120,7 @@ class SocketState {
       socket.inbox.proxyRouteWords,
     )
     this.isMulticast = socket.isMulticast === true
-    this.iterationsToSkipWhenEmpty =
-      isOnlySocket || this.isMulticast || socket.pollsWithoutSyscall === true
-        ? 0
-        : EMPTY_SOCKET_SKIP_ITERATIONS
+    this.iterationsToSkipWhenEmpty = isOnlySocket || this.isMulticast ? 0 : EMPTY_SOCKET_SKIP_ITERATIONS
     this.requestSlotByResponse = new Int32Array(socket.outbox.slotCount)
   }
 }

@@ -4,7 +4,6 @@ import type { ForwardQueueBuffers } from '../../shard/forward/queue.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import type { ProxyPortOptions } from './socket/open.ts'
-import type { OpenXdpQueues, XdpAssignment } from './xdp/assignment.ts'
 
 export type WorkerLimits = {
   /** Maximum time that a request waits for its commit or for a leader, in milliseconds. */
@@ -38,12 +37,7 @@ export type UdpWorkerConfig = {
   readonly port: number
   /** The port for proxies. Null if it is disabled or another worker has it. */
   readonly proxied: ProxyPortOptions | null
-  /**
-   * The AF_XDP interface queues that this worker reads in addition to its sockets. Null if there are none.
-   */
-  readonly xdp: XdpAssignment | null
   readonly reusePort: boolean
-  readonly useDgram: boolean
   readonly seed: number
   readonly limits: WorkerLimits
   readonly store: StoreBuffers
@@ -63,8 +57,6 @@ export type UdpWorkerStartupMessage =
       readonly receiveBufferBytes: readonly number[]
       /** The bound port for proxies, or 0 if there is none. */
       readonly proxiedPort: number
-      /** The queues served by AF_XDP, and the reason why others are not. */
-      readonly xdp: Pick<OpenXdpQueues, 'queueCount' | 'error'>
     }
   | {
       readonly kind: 'refused'

@@ -21,14 +21,13 @@ import { ForwardedRequests } from './protocol/forwarded.ts'
 import { PacketHandler } from './protocol/packet.ts'
 import { PendingCommits } from './protocol/pending.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
-import { counterArrayOver, WORKER_SLEEPS, XDP_QUEUES_GAUGE } from './socket/counters.ts'
+import { counterArrayOver, WORKER_SLEEPS } from './socket/counters.ts'
 import type { EventDrivenSocket } from './socket/dgram.ts'
 import { openAllSocketsOrNone } from './socket/open.ts'
 import { PROXY_ROUTE_WORDS } from './socket/slots.ts'
 import { UdpOpenError, type UdpSocket } from './socket/socket.ts'
 import { MAX_SLEEP_MS, WorkerLoop } from './worker-loop.ts'
 import type { UdpWorkerConfig, UdpWorkerStartupMessage } from './worker-messages.ts'
-import { NO_XDP_QUEUES, type OpenXdpQueues } from './xdp/assignment.ts'
 
 /** How long to yield the core to the replica thread when it is writing a requested swarm, in microseconds. */
 const YIELD_TO_REPLICA_MICROSECONDS = 50
@@ -138,18 +137,13 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
   const { setSchedulerSlice } = await import('../../native/scheduler.ts')
   if (config.limits.schedulerSliceNanoseconds > 0) setSchedulerSlice(config.limits.schedulerSliceNanoseconds)
   const { sockets, proxied, all } = await openAllSocketsOrNone(config, openUdp)
-  const xdp =
-    config.xdp === null
-      ? NO_XDP_QUEUES
-      : (await import('./xdp/open.ts')).openQueues(config.xdp, { ...config.limits, seed: config.seed })
-  const poller = new Poller([...all, ...xdp.socketsToPoll], config.changeRingBuffers.wakeupEventFd)
+  const poller = new Poller(all, config.changeRingBuffers.wakeupEventFd)
   const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
   const counts = counterArrayOver(config.counters)
-  counts[XDP_QUEUES_GAUGE] = xdp.queueCount
   const coalescer = new WakeupCoalescer(config.limits.pollDelayMicroseconds)
-  const loop = createWorkerLoop(config, [...sockets, ...xdp.sockets], proxied, outcomes, coalescer)
+  const loop = createWorkerLoop(config, sockets, proxied, outcomes, coalescer)
   const isStopping = createShutdownCheck(config)
-  reportReady(sockets, proxied, xdp)
+  reportReady(sockets, proxied)
   let endMs = Infinity
   for (;;) {
     const busy = loop.runIteration()
@@ -183,7 +177,7 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
     outcomes.setFrontEndSleeping(false)
     loop.pollAllSocketsNextIteration()
   }
-  for (const socket of [...all, ...xdp.socketsToPoll]) socket.close()
+  for (const socket of all) socket.close()
 }
 
 /** Runs the worker loop until shutdown, using node:dgram sockets and the Node.js event loop. */
@@ -221,17 +215,12 @@ async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
 
 const postStartupMessage = (startup: UdpWorkerStartupMessage): void => parentPort?.postMessage(startup)
 
-function reportReady(
-  sockets: readonly UdpSocket[],
-  proxied: UdpSocket | null,
-  { queueCount, error }: OpenXdpQueues = NO_XDP_QUEUES,
-): void {
+function reportReady(sockets: readonly UdpSocket[], proxied: UdpSocket | null): void {
   const receiveBufferBytes = sockets.map((socket) => socket.receiveBufferBytes)
   postStartupMessage({
     kind: 'ready',
     receiveBufferBytes,
     proxiedPort: proxied?.port ?? 0,
-    xdp: { queueCount, error },
   })
 }
 
@@ -244,7 +233,9 @@ if (parentPort !== null) {
     // /proc/thread-self exists only on Linux. Elsewhere the thread stays unnamed.
   }
   try {
-    await (config.useDgram ? runWithNodeDgram(config) : runWithNativeSockets(config))
+    await (config.changeRingBuffers.wakeupEventFd < 0
+      ? runWithNodeDgram(config)
+      : runWithNativeSockets(config))
   } catch (error) {
     if (!(error instanceof UdpOpenError)) throw error
     const { code, host, port, message } = error

@@ -45,7 +45,6 @@ const SINGLE_REPLICA_ONLY_OPTIONS = [
   'join',
   'replicaAddress',
   'learner',
-  'udpInterface',
   'shard',
   'shardJoin',
 ] as const

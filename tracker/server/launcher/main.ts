@@ -16,11 +16,9 @@ import type { TrackerConfig } from '../../config/types.ts'
 import { ListenError } from '../../frontend/http/common/listen-error.ts'
 import { UdpOpenError } from '../../frontend/udp/start.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
-import { UdpEngineUnavailable } from '../components.ts'
 import { forceExitIfFileReadHangs } from '../startup/exit.ts'
 import { type RunningReplica, runReplica } from '../startup/replica.ts'
 import type { StandbyReplica } from '../startup/standby.ts'
-import { setUpXdp } from '../startup/xdp-engine.ts'
 import { type AgentSupervisor, addAgentFlags, agentAnnounceUrls, agentArgs, startAgent } from './agent.ts'
 import { singleReplicaBanner, skepVersion, startingMessage } from './banner.ts'
 import {
@@ -102,7 +100,6 @@ async function runServerCommand(
     log.info('stopped')
     return OK
   }
-  const xdp = await setUpXdp(config, configured.file, signals.startupSignal)
   let localAgent: AgentSupervisor | null = null
   try {
     const { startupSignal: signal } = signals
@@ -113,7 +110,6 @@ async function runServerCommand(
         version: skepVersion(),
         log,
         signal,
-        xdp,
       }),
       signals.second,
     ])
@@ -240,11 +236,7 @@ function logFatalAndGetExitCode(error: unknown, config: TrackerConfig, log: Logg
     log.fatal(bug ? { err: error } : {}, `${error.message}${bug ? ' Please report this.' : ''}`)
     return error.exitCode
   }
-  if (
-    error instanceof UdpOpenError ||
-    error instanceof ListenError ||
-    error instanceof UdpEngineUnavailable
-  ) {
+  if (error instanceof UdpOpenError || error instanceof ListenError) {
     log.fatal(error.message)
     return UNAVAILABLE
   }

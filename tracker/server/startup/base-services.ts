@@ -10,7 +10,6 @@ import { type OpenControlListener, openControlListener } from '../listeners/cont
 import { type HealthListener, openHealthListener } from '../listeners/health.ts'
 import { loadPublicTls, type PublicTlsSettings } from '../listeners/tls.ts'
 import { prepareDataDirAndLoadKey } from './data-dir.ts'
-import type { XdpSetup } from './xdp-engine.ts'
 
 export type ReplicaRunOptions = {
   readonly overridableConfig: OverridableConfig
@@ -18,8 +17,6 @@ export type ReplicaRunOptions = {
   readonly log: Logger
   /** Aborts a startup that is still waiting for other replicas. */
   readonly signal: AbortSignal
-  /** AF_XDP setup for `--udp-engine xdp`. */
-  readonly xdp: XdpSetup | null
   /**
    * Set by `skep start`: `--allow-faults` defaults to on for a standalone replica whose control API is on
    * loopback.

@@ -139,7 +139,7 @@ async function startReplicaThreadAndUdp(
 
   // Memory shared by all threads: a buffer with the replica's serving state, and three ring buffers for each
   // front end.
-  const { buffer, control, workers, main, relays, useDgram, close, shardFrontEnds, shardChannels } =
+  const { buffer, control, workers, main, relays, close, shardFrontEnds, shardChannels } =
     await allocateSharedMemory(config)
   stops.push(close)
 
@@ -181,8 +181,7 @@ async function startReplicaThreadAndUdp(
   }
 
   // UDP workers respond from the shared swarm table. Requests that change it wait for their Raft commit.
-  const xdp = options.xdp?.takeAttachment() ?? null
-  const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers), useDgram, xdp })
+  const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers) })
   stops.push(() => udp.stop())
   return { lists: accessFiles, control, main, replica, httpPort, store, shared, udp }
 }
@@ -202,7 +201,7 @@ function startBackupsAndStatusReporting(
   const { lists, control: sharedServingState, replica, store, udp } = core
   const warnings = [
     ...[networkKey, healthListener].flatMap((part) => part.warnings),
-    ...udpWarnings(config, udp, options.xdp?.unavailableReason),
+    ...udpWarnings(config, udp),
     ...clusterSettingWarnings(config, sources, store),
   ]
   const backups = startPeriodicBackups(config, replica, () => sharedServingState.state === SERVING, log)

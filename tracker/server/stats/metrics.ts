@@ -273,11 +273,6 @@ export const METRICS: readonly Metric[] = [
     'protocol',
   ),
   defineGauge(
-    'skep_udp_xdp_queues',
-    'Interface queues served by AF_XDP; 0 when ordinary sockets are used',
-    (f) => f.udpCounters.xdpQueuesNow ?? 0,
-  ),
-  defineGauge(
     'skep_http_connections',
     'Open HTTP connections, including WebSockets',
     (f) => f.httpCounters.connectionsNow ?? 0,

@@ -89,7 +89,6 @@ test('warns when a replicated setting overrides an explicit option, but not when
 test('a UDP receive buffer that is smaller than requested produces a warning with a suggested fix', () => {
   const { config: defaults } = configFromEnvironment()
   const udp = {
-    xdp: { queueCount: 0, errors: [] },
     receiveBufferBytes: [defaults.udpReceiveBufferBytes],
     ports: { proxiedUdp: defaults.proxiedUdpPort },
   }

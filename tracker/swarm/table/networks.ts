@@ -26,10 +26,6 @@ export const deniedNetworksStatus = ({ controlWords }: Store) => ({
   revision: controlWords[LIST_REVISION_OFFSET]! >>> 0,
 })
 
-/** Returns a number that changes with every modification of the list and is odd during one. */
-export const deniedNetworksSeqlockValue = ({ controlWords }: Store): number =>
-  Atomics.load(controlWords, SEQLOCK_OFFSET)
-
 /** Returns the denied networks, sorted, with 20 bytes each. */
 export function deniedNetworks(store: Store): Uint8Array[] {
   for (;;) {

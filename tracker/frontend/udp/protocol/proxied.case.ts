@@ -32,8 +32,8 @@ async function setUp(
 ) {
   const replica = new LocalReplica(16 << 20)
   const ringBuffersByWorker = [
-    allocateFrontEndRings(64, 64, await createEventFd(useDgram)),
-    allocateFrontEndRings(64, 64, await createEventFd(useDgram)),
+    allocateFrontEndRings(64, 64, useDgram ? -1 : await createEventFd()),
+    allocateFrontEndRings(64, 64, useDgram ? -1 : await createEventFd()),
   ]
   for (const producer of ringBuffersByWorker) replica.attachWorkerRings(producer)
   replica.start()
@@ -41,7 +41,6 @@ async function setUp(
     storeBuffers: replica.storeBuffers,
     replicaStatus: replica.replicaStatusBuffer,
     ringBuffersByWorker,
-    useDgram,
   }
   const proxied = { ...listener, trustedNetworks: [] }
   const workers = await startUdpWorkers({ hosts: ['127.0.0.1'], port: 0, proxied, ...shared }).catch(

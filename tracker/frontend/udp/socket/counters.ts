@@ -60,7 +60,6 @@ export const UDP_COUNTER_HELP = {
   forwardFailed:
     'Forwarded requests without a response, because their shard was unavailable, busy or rate-limited them',
   multicastOtherShard: 'Datagrams to the multicast group to which another shard responds (dropped)',
-  xdpQueuesNow: 'Number of interface queues served by AF_XDP',
   pendingNow: 'Announces currently waiting for a commit',
   waitingNow: 'Requests currently waiting for a leader',
 } as const
@@ -120,7 +119,6 @@ export const RATE_LIMITED_DROPPED = COUNTER_INDEX.rateLimited
 export const FORWARDED = COUNTER_INDEX.forwarded
 export const FORWARD_FAILURES = COUNTER_INDEX.forwardFailed
 export const MULTICAST_FOR_OTHER_SHARD = COUNTER_INDEX.multicastOtherShard
-export const XDP_QUEUES_GAUGE = COUNTER_INDEX.xdpQueuesNow
 export const AWAITING_COMMIT_GAUGE = COUNTER_INDEX.pendingNow
 export const AWAITING_LEADER_GAUGE = COUNTER_INDEX.waitingNow
 

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { registerProxyPortTests } from '../protocol/proxied.case.ts'
-import { hasNativeUdp } from '../start.ts'
+import { createEventFd } from '../start.ts'
 import { registerSocketTests } from './socket.case.ts'
 
-const skip = (await hasNativeUdp()) ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
+const skip = (await createEventFd()) >= 0 ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
 
 if (skip === false) {
   registerSocketTests('mmsg', { useDgram: false, respondsFromRequestDestination: true })

@@ -22,44 +22,19 @@ import { createEventFd, startUdpWorkers, UdpOpenError, type UdpWorkers } from '.
 import type { WorkerLimits } from '../worker-messages.ts'
 import type { UdpCounter } from './counters.ts'
 
-/** The server and client addresses to test with. */
-export type TestAddresses = {
-  readonly server: string
-  readonly client: string
-  /** The address of a second client. `secondClientNetwork` contains it but not the first client. */
-  readonly secondClient: string
-  readonly secondClientNetwork: string
-  readonly serverIpv6: string
-  readonly clientIpv6: string
-  /** Additional addresses of the server. */
-  readonly extraServerAddresses: readonly [string, string]
-}
-
-const LOOPBACK: TestAddresses = {
-  server: '127.0.0.1',
-  client: '127.0.0.1',
-  secondClient: '127.0.0.9',
-  secondClientNetwork: '127.0.0.8/30',
-  serverIpv6: '::1',
-  clientIpv6: '::1',
-  extraServerAddresses: ['127.0.0.77', '127.1.2.3'],
-}
+const LOOPBACK = '127.0.0.1'
+const SECOND_CLIENT = '127.0.0.9'
 
 export type SocketUnderTest = {
   readonly useDgram: boolean
   /** True if a wildcard socket responds from the address that the request was sent to. */
   readonly respondsFromRequestDestination: boolean
-  /** The server and client addresses to test with. Defaults to loopback addresses. */
-  readonly addresses?: TestAddresses
-  /** The function that starts the workers under test. Defaults to `startUdpWorkers`. */
-  readonly startWorkers?: typeof startUdpWorkers
 }
 
 type Fixture = {
   readonly replica: LocalReplica
   readonly workers: UdpWorkers
   readonly clients: UdpClient[]
-  readonly addresses: TestAddresses
 }
 
 const openFixtures: Fixture[] = []
@@ -80,27 +55,26 @@ async function setUp(
     const producer = allocateFrontEndRings(
       options.changeRingCapacity ?? 1024,
       1024,
-      await createEventFd(traits.useDgram),
+      traits.useDgram ? -1 : await createEventFd(),
     )
     ringBuffersByWorker.push(producer)
     replica.attachWorkerRings(producer)
   }
   replica.start()
-  const workers = await (traits.startWorkers ?? startUdpWorkers)({
+  const workers = await startUdpWorkers({
     hosts,
     port: 0,
     storeBuffers: replica.storeBuffers,
     replicaStatus: replica.replicaStatusBuffer,
     ringBuffersByWorker,
-    useDgram: traits.useDgram,
     limits: { ...options.limits },
   })
-  const created = { replica, workers, clients: [], addresses: traits.addresses ?? LOOPBACK }
+  const created = { replica, workers, clients: [] }
   openFixtures.push(created)
   return created
 }
 
-async function openClient(w: Fixture, host = w.addresses.server, from?: string): Promise<UdpClient> {
+async function openClient(w: Fixture, host = LOOPBACK, from?: string): Promise<UdpClient> {
   const created = await UdpClient.open(host, w.workers.ports.udp, from)
   w.clients.push(created)
   return created.connect()
@@ -137,21 +111,12 @@ const scrapeCountsOf = (response: UdpResponse) => (response as UdpScrapeResponse
 
 /** Registers the shared end-to-end tests for one UDP socket implementation. */
 export function registerSocketTests(name: string, traits: SocketUnderTest): void {
-  const {
-    server,
-    client: clientAddress,
-    secondClient: second,
-    secondClientNetwork,
-    serverIpv6,
-    clientIpv6,
-    extraServerAddresses,
-  } = traits.addresses ?? LOOPBACK
   after(async () => {
     for (const w of [...openFixtures]) await tearDown(w)
   })
 
   test(`${name}: serves IPv4 announces and scrapes as peers start, complete and stop`, async () => {
-    const w = await setUp(traits, [server])
+    const w = await setUp(traits, [LOOPBACK])
     const a = await openClient(w)
     const b = await openClient(w)
     const infoHash = hashFromNumber(1)
@@ -159,8 +124,8 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     assert.deepEqual(peersOf(first), [])
     assert.ok(first.kind === 'announce' && first.leechers === 1 && first.seeders === 0)
     assert.ok(first.intervalSeconds >= 1620 && first.intervalSeconds <= 1800, `${first.intervalSeconds}`)
-    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n })), [`${clientAddress}:1001`])
-    assert.deepEqual(peersOf(await a.announce({ infoHash, port: 1001, event: 0 })), [`${clientAddress}:1002`])
+    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n })), [`${LOOPBACK}:1001`])
+    assert.deepEqual(peersOf(await a.announce({ infoHash, port: 1001, event: 0 })), [`${LOOPBACK}:1002`])
     assert.deepEqual(scrapeCountsOf(await a.scrape([infoHash, hashFromNumber(2)])), [
       { seeders: 1, completed: 0, leechers: 1 },
       { seeders: 0, completed: 0, leechers: 0 },
@@ -173,14 +138,14 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: one worker serves IPv4 and IPv6 clients, and returns only IPv6 peers to an IPv6 client`, async () => {
-    const w = await setUp(traits, [server, serverIpv6])
+    const w = await setUp(traits, [LOOPBACK, '::1'])
     const infoHash = hashFromNumber(3)
-    const a = await openClient(w, serverIpv6)
-    const b = await openClient(w, serverIpv6)
+    const a = await openClient(w, '::1')
+    const b = await openClient(w, '::1')
     const four = await openClient(w)
     await a.announce({ infoHash, port: 1001 })
     await four.announce({ infoHash, port: 1003 })
-    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002 })), [`${clientIpv6}:1001`])
+    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002 })), ['::1:1001'])
     assert.deepEqual(scrapeCountsOf(await four.scrape([infoHash])), [
       { seeders: 0, completed: 0, leechers: 3 },
     ])
@@ -213,7 +178,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: drops unauthenticated datagrams and sends errors for malformed requests with a valid connection ID`, async () => {
-    const w = await setUp(traits, [server])
+    const w = await setUp(traits, [LOOPBACK])
     const c = await openClient(w)
     const infoHash = hashFromNumber(5)
     const good = c.announceBytes({ infoHash }, 77)
@@ -234,7 +199,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     const action = good.slice()
     action[11] = 9
     await expectError(action, /unknown action/)
-    const other = await openClient(w, server, second)
+    const other = await openClient(w, LOOPBACK, SECOND_CLIENT)
     other.connectionId = c.connectionId
     other.sendRaw(other.announceBytes({ infoHash }, 5))
     assert.ok(await other.receivesNoResponse(), 'a connection ID is valid only for its own address')
@@ -248,7 +213,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: handles a scrape of 74 info_hashes, 1 KB of BEP 41 options and datagrams over 1,500 bytes`, async () => {
-    const w = await setUp(traits, [server], { storesPeerDetails: true })
+    const w = await setUp(traits, [LOOPBACK], { storesPeerDetails: true })
     const c = await openClient(w)
     const hashes = Array.from({ length: 74 }, (_, i) => hashFromNumber(1000 + i))
     await c.announce({ infoHash: hashes[73]!, left: 0n })
@@ -261,9 +226,9 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: without a leader, serves connects and queues other requests until there is one`, async () => {
-    const w = await setUp(traits, [server], { limits: { maxAwaitingLeader: 8, requestTimeoutMs: 60_000 } })
+    const w = await setUp(traits, [LOOPBACK], { limits: { maxAwaitingLeader: 8, requestTimeoutMs: 60_000 } })
     const c = await openClient(w)
-    const lateClient = await UdpClient.open(server, w.workers.ports.udp)
+    const lateClient = await UdpClient.open(LOOPBACK, w.workers.ports.udp)
     w.clients.push(lateClient)
     w.replica.replicaStatus.setState(WAITING_FOR_LEADER_OR_LEASE)
     const order: string[] = []
@@ -289,7 +254,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: withholds responses while the read lease is expired`, async () => {
-    const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
+    const w = await setUp(traits, [LOOPBACK], { limits: { requestTimeoutMs: 60_000 } })
     const c = await openClient(w)
     w.replica.replicaStatus.setLeaseUntil(0)
     let hasResponse = false
@@ -305,9 +270,9 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: drops datagrams from a denied network and serves other clients`, async () => {
-    const w = await setUp(traits, [server])
-    const [a, b] = [await openClient(w), await openClient(w, server, second)]
-    changeDeniedNetworks(w.replica.store, 'add', 0, parseNetwork(secondClientNetwork)!)
+    const w = await setUp(traits, [LOOPBACK])
+    const [a, b] = [await openClient(w), await openClient(w, LOOPBACK, SECOND_CLIENT)]
+    changeDeniedNetworks(w.replica.store, 'add', 0, parseNetwork('127.0.0.8/30')!)
     while (w.workers.counters().deniedNetwork === 0) {
       b.sendRaw(b.announceBytes({ infoHash: hashFromNumber(15) }, 1))
       await new Promise((resolve) => setTimeout(resolve, 20))
@@ -317,7 +282,10 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: sends an error if a commit is rejected, and nothing if its result is unknown or the queue is full`, async () => {
-    const w = await setUp(traits, [server], { changeRingCapacity: 4, limits: { requestTimeoutMs: 300_000 } })
+    const w = await setUp(traits, [LOOPBACK], {
+      changeRingCapacity: 4,
+      limits: { requestTimeoutMs: 300_000 },
+    })
     const c = await openClient(w)
     w.replica.commitResultToReport = REFUSED
     const refused = await c.announce({ infoHash: hashFromNumber(9) })
@@ -344,7 +312,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: an announce that commits after the request timeout is stored but gets no response`, async () => {
-    const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 1 } })
+    const w = await setUp(traits, [LOOPBACK], { limits: { requestTimeoutMs: 1 } })
     const c = await openClient(w)
     w.replica.commitsPaused = true
     c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(11) }, 1))
@@ -363,7 +331,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: responds to pending requests before it stops`, async () => {
-    const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
+    const w = await setUp(traits, [LOOPBACK], { limits: { requestTimeoutMs: 60_000 } })
     const c = await openClient(w)
     w.replica.commitsPaused = true
     const response = c.announce({ infoHash: hashFromNumber(12) })
@@ -378,18 +346,17 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: the error for a port in use names the port and --udp-port`, async () => {
-    const w = await setUp(traits, [server], { workers: process.platform === 'linux' ? 2 : 1 })
+    const w = await setUp(traits, [LOOPBACK], { workers: process.platform === 'linux' ? 2 : 1 })
     // Workers share a port through SO_REUSEPORT, but must not share it with another tracker.
-    const producers = [1, 2].map(() =>
-      createEventFd(traits.useDgram).then((fd) => allocateFrontEndRings(16, 16, fd)),
+    const producers = [1, 2].map(async () =>
+      allocateFrontEndRings(16, 16, traits.useDgram ? -1 : await createEventFd()),
     )
-    const again = (traits.startWorkers ?? startUdpWorkers)({
-      hosts: [server],
+    const again = startUdpWorkers({
+      hosts: [LOOPBACK],
       port: w.workers.ports.udp,
       storeBuffers: w.replica.storeBuffers,
       replicaStatus: w.replica.replicaStatusBuffer,
       ringBuffersByWorker: await Promise.all(producers),
-      useDgram: traits.useDgram,
     })
     await assert.rejects(again, (error) => {
       assert.ok(error instanceof UdpOpenError)
@@ -404,13 +371,13 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   const skip = process.platform === 'linux' ? false : 'linux: needs all of 127.0.0.0/8 on loopback'
   test(`${name}: responds from the address that the request was sent to`, { skip }, async () => {
     const w = await setUp(traits, ['0.0.0.0', '::'])
-    const c = await openClient(w, extraServerAddresses[0], clientAddress)
+    const c = await openClient(w, '127.0.0.77', LOOPBACK)
     assert.deepEqual(peersOf(await c.announce({ infoHash: hashFromNumber(13), port: 1001 })), [])
-    const other = await openClient(w, extraServerAddresses[1], second)
+    const other = await openClient(w, '127.1.2.3', SECOND_CLIENT)
     assert.deepEqual(peersOf(await other.announce({ infoHash: hashFromNumber(13), port: 1002 })), [
-      `${clientAddress}:1001`,
+      `${LOOPBACK}:1001`,
     ])
-    const six = await openClient(w, serverIpv6)
+    const six = await openClient(w, '::1')
     assert.deepEqual(peersOf(await six.announce({ infoHash: hashFromNumber(13), port: 1003 })), [])
     await tearDown(w)
   })

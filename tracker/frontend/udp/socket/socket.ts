@@ -39,8 +39,6 @@ export type UdpSocket = {
    * during its term.
    */
   readonly isMulticast?: boolean
-  /** True if polling the socket needs no system call. */
-  readonly pollsWithoutSyscall?: boolean
   /** True if more datagrams may be queued, although the last `receive` did not return a full batch. */
   readonly hasMoreQueued?: boolean
   readonly port: number
