@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { projectFiles, ROOT } from './project-files.ts'
+import { importsOf, projectFiles, ROOT } from './project-files.ts'
 
 /** Source files that ship. `UNSHIPPED_FILE_PATTERN` excludes tests, simulators and benchmarks among them. */
 const SHIPPED_FILE_GLOBS = [
@@ -14,8 +14,6 @@ const SHIPPED_FILE_GLOBS = [
 ]
 const UNSHIPPED_FILE_PATTERN =
   /\.(test|case)\.ts$|\/(sim|bench|testdata|node_modules)\/|bench\.ts$|^operator\/sim/
-/** Matches imports of packages, except `import type`, which is erased. */
-const PACKAGE_IMPORT = /^(?:import|export) (?!type )[^'"]*?from '([^.'][^']*)'/gm
 
 test('shipped code imports no development-only package', () => {
   const { packages } = JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8')) as {
@@ -24,10 +22,10 @@ test('shipped code imports no development-only package', () => {
   const missing: string[] = []
   let seen = 0
   for (const path of projectFiles(SHIPPED_FILE_GLOBS).filter((each) => !UNSHIPPED_FILE_PATTERN.test(each)))
-    for (const [, name] of readFileSync(join(ROOT, path), 'utf8').matchAll(PACKAGE_IMPORT)) {
-      const parts = name!.split('/').slice(0, name!.startsWith('@') ? 2 : 1)
+    for (const { target: name, kind } of importsOf(path)) {
+      const parts = name.split('/').slice(0, name.startsWith('@') ? 2 : 1)
       const found = packages[`node_modules/${parts.join('/')}`]
-      if (found === undefined) continue
+      if (found === undefined || kind === 'type') continue
       seen++
       if (found.dev) missing.push(`${path}: ${name}`)
     }

@@ -1,7 +1,9 @@
-// Lists the project's own files without Git, so that the tests also run in a source archive.
+// Lists the project's own files and their imports. It needs no Git, so the tests also run in a source
+// archive.
 
-import { globSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { existsSync, globSync, readFileSync } from 'node:fs'
+import { dirname, join, relative, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
 
 export const ROOT = join(import.meta.dirname, '..')
 
@@ -13,3 +15,39 @@ const IGNORED = readFileSync(join(ROOT, '.gitignore'), 'utf8')
 /** Returns the sorted paths, relative to `ROOT`, that match a glob and are not ignored. */
 export const projectFiles = (pattern: string | string[]): string[] =>
   globSync(pattern, { cwd: ROOT, exclude: IGNORED }).sort()
+
+export type Import = {
+  /** A path relative to `ROOT` for the project's own files, and otherwise the name of the module. */
+  readonly target: string
+  readonly kind: 'static' | 'dynamic' | 'type'
+}
+
+const IMPORT_PATTERN =
+  /^\s*(?:import|export)\s+(type\s)?(?:[^'"]*?\sfrom\s+)?'([^']+)'|\bimport\(\s*'([^']+)'/gm
+const importsByPath = new Map<string, Import[]>()
+
+/** Returns the imports of the file at `path`, which is relative to `ROOT`. */
+export const importsOf = (path: string): Import[] =>
+  importsByPath.getOrInsertComputed(path, () =>
+    [...readFileSync(resolve(ROOT, path), 'utf8').matchAll(IMPORT_PATTERN)].map(
+      ([, type, name, dynamic]) => ({
+        target: resolveImport(name ?? dynamic!, path),
+        kind: type ? 'type' : dynamic ? 'dynamic' : 'static',
+      }),
+    ),
+  )
+
+/** Returns `path` and all targets that it reaches through imports of the given kinds. */
+export function transitiveImportsOf(path: string, kinds: readonly Import['kind'][]): Set<string> {
+  const reached = new Set([path])
+  for (const file of reached) {
+    if (!file.endsWith('.ts') || !existsSync(resolve(ROOT, file))) continue
+    for (const { target, kind } of importsOf(file)) if (kinds.includes(kind)) reached.add(target)
+  }
+  return reached
+}
+
+function resolveImport(name: string, importer: string): string {
+  if (name.startsWith('.')) return join(dirname(importer), name)
+  return name.startsWith('@skep/') ? relative(ROOT, fileURLToPath(import.meta.resolve(name))) : name
+}

@@ -5,14 +5,14 @@
 // The exit code is 1 if a test fails or nothing is selected. With CI=true, a skipped test fails too, unless
 // prerequisites.ts allows it.
 
-import { readFileSync, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
-import { dirname, join, relative, resolve } from 'node:path'
+import { join, relative, resolve } from 'node:path'
 import { type RunOptions, run } from 'node:test'
 import { spec, type TestEvent } from 'node:test/reporters'
 import { parseArgs } from 'node:util'
 import { reportMissingPrerequisite } from './prerequisites.ts'
-import { projectFiles, ROOT } from './project-files.ts'
+import { projectFiles, ROOT, transitiveImportsOf } from './project-files.ts'
 
 const HELP = `Usage: npm test -- [OPTIONS] [FILE or FOLDER...]
 
@@ -26,9 +26,6 @@ REWRITE=1 updates the expected output of data-driven cases. With CI=true, a skip
 Exit codes: 0 passed, 1 failed or nothing selected, 64 wrong usage.`
 const ISOLATING_MODULES =
   /^(node:(net|tls|http|http2|dgram|dns|child_process|worker_threads|cluster)|koffi|classic-level|pino)$/
-/** Matches static and dynamic imports, except `import type`. */
-const IMPORT_PATTERN =
-  /^\s*(?:import|export)\s+(?!type\s)(?:[^'"]*?\sfrom\s+)?'([^']+)'|\bimport\('([^']+)'\)/gm
 /** Timeout per test. A test that takes longer is assumed to hang. */
 const TEST_TIMEOUT_MS = 400_000
 /** A run is aborted after this long without an event. A timed-out test can keep its process alive. */
@@ -37,26 +34,10 @@ const IDLE_TIMEOUT_MS = TEST_TIMEOUT_MS + 60_000
 const totals = { passed: 0, failed: 0, skipped: 0 }
 /** The skip messages, in the form `PREREQUISITE: reason`, with the number of tests for each. */
 const skipCountsByReason = new Map<string, number>()
-const importCache = new Map<string, string[]>()
-
-/** Returns a file's imports: paths relative to the repository root, and package names. */
-const importsOf = (path: string): string[] =>
-  importCache.getOrInsertComputed(path, () =>
-    [...readFileSync(resolve(ROOT, path), 'utf8').matchAll(IMPORT_PATTERN)].map(([, named, dynamic]) => {
-      const name = named ?? dynamic!
-      if (name.startsWith('.')) return join(dirname(path), name)
-      return name.replace(/^@skep\/([a-z]+)$/, '$1/core.ts').replace(/^@skep\//, '')
-    }),
-  )
 
 /** Returns true if a file's transitive imports include none of `ISOLATING_MODULES`. */
-function canShareProcess(path: string, seen = new Set<string>()): boolean {
-  if (seen.has(path)) return true
-  seen.add(path)
-  return importsOf(path).every((name) =>
-    name.endsWith('.ts') ? canShareProcess(name, seen) : !ISOLATING_MODULES.test(name),
-  )
-}
+const canShareProcess = (path: string): boolean =>
+  ![...transitiveImportsOf(path, ['static', 'dynamic'])].some((name) => ISOLATING_MODULES.test(name))
 
 const testFilesIn = (folder: string, slow: boolean): string[] =>
   projectFiles(join(folder, '**/*.test.ts')).filter((path) => path.endsWith('.slow.test.ts') === slow)

@@ -2,12 +2,11 @@
 // matches imports as they are written, so rules about the targets of relative imports are here.
 
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path/posix'
 import { test } from 'node:test'
-import { projectFiles, ROOT } from './project-files.ts'
+import { importsOf, projectFiles, ROOT } from './project-files.ts'
 
-const IMPORT_PATTERN = /(?:\bfrom\s+|\bimport\s*\(\s*|^import\s+)'((?:\.|@skep\/)[^'\n]+)'/gm
 const PURE_MODULE_PATTERN =
   /^(wire|tracker\/(swarm|ratelimit|shard\/(ring|state))|agent\/(torrent|peer\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
 
@@ -18,14 +17,8 @@ const sourceFiles = projectFiles(['**/*.{ts,tsx}', 'docs/.vitepress/**/*.ts'])
 /** The imports between our own files, including type imports. Imports by test files are left out. */
 const importEdges = sourceFiles
   .filter(({ path }) => !/\.(test|case|kube|spec)\.tsx?$/.test(path))
-  .flatMap(({ path: from, text }) =>
-    [...text.matchAll(IMPORT_PATTERN)].map(([, specifier]) => {
-      const to = specifier!.startsWith('.')
-        ? join(dirname(from), specifier!)
-        : specifier!.replace(/^@skep\/raft$/, 'raft/core.ts').replace('@skep/', '')
-      return { from, to }
-    }),
-  )
+  .flatMap(({ path: from }) => importsOf(from).map(({ target: to }) => ({ from, to })))
+  .filter(({ to }) => existsSync(join(ROOT, to)))
 
 const topFolder = (path: string): string => path.split('/')[0]!
 
