@@ -20,6 +20,13 @@ async function startOrigin(t: TestContext): Promise<Origin> {
   return origin
 }
 
+const optionsFor = ({ signal }: TestContext, ...urls: string[]) => ({
+  addressPolicy: newAddressPolicy(urls),
+  userAgent: '',
+  signal,
+  onBytes() {},
+})
+
 test('a published URL is a web seed, from which another agent downloads without a peer', async (t) => {
   const [origin, folder] = [await startOrigin(t), await makeTempDir(t)]
   const url = origin.serve('/my%20model.bin', BYTES)
@@ -79,15 +86,59 @@ test('a broken download is resumed, or restarted if the file has changed', async
       return true
     }
     origin.sentBytes = 0
-    const options = {
-      addressPolicy: newAddressPolicy([url]),
-      userAgent: '',
-      signal: t.signal,
-      onBytes: () => cut(),
-    }
+    const options = { ...optionsFor(t, url), onBytes: () => cut() }
     assert.equal((await downloadFile(url, join(folder, name), options))!.sha256, hash('sha256', served))
     assert.deepEqual(await readFile(join(folder, name)), served)
     assert.equal(origin.sentBytes, served === BYTES ? BYTES.length - 1000 : served.length)
+  }
+})
+
+const OTHER = randomBytes(BYTES.length)
+const DATED = { etag: 'W/"1"', 'last-modified': 'Thu, 01 Jan 2026 00:00:00 GMT' }
+// Like SeaweedFS 4.18 and `rclone serve s3` 1.73, all these origins ignore `If-Range`.
+for (const [behavior, { served = BYTES, status = 206, shift = 0, validators = {} }] of Object.entries<{
+  served?: Buffer
+  status?: number
+  shift?: number
+  validators?: object
+}>({
+  'sends a range with status 200 (rclone)': { status: 200 },
+  'sends a range of a replaced file': { served: OTHER },
+  'sends another range': { status: 200, shift: 1 },
+  'has only weak validators': { served: OTHER, validators: DATED },
+  'has an empty entity tag': { served: OTHER, validators: { etag: '""' } },
+  'keeps the entity tag for another length': { served: randomBytes(300_000), validators: { etag: '"1"' } },
+  'rejects the range of a replaced file': { served: OTHER, status: 416 },
+}))
+  test(`a broken download has the right bytes if the origin ${behavior}`, async (t) => {
+    const [origin, path] = [await startOrigin(t), join(await makeTempDir(t), 'file')]
+    const url = origin.serve('/file', served)
+    let cut: (() => void) | undefined
+    origin.intercept = ({ headers: { range } }, response) => {
+      const bytes = cut ? served : BYTES
+      const start = range ? Number(/\d+/.exec(range)) + shift : 0
+      response.writeHead(range ? status : 200, {
+        etag: entityTagOf(bytes),
+        'content-length': bytes.length - start,
+        ...(range && { 'content-range': `bytes ${start}-${bytes.length - 1}/${bytes.length}` }),
+        ...validators,
+      })
+      if (cut) response.end(bytes.subarray(start))
+      else response.write(bytes.subarray(0, 1000))
+      cut ??= () => response.destroy()
+      return true
+    }
+    await downloadFile(url, path, { ...optionsFor(t, url), onBytes: () => cut!() })
+    assert.ok(served.equals(await readFile(path)))
+  })
+
+test('a response that is encoded or has no length needs a digest', async (t) => {
+  const [origin, folder] = [await startOrigin(t), await makeTempDir(t)]
+  const url = origin.serve('/file', BYTES)
+  for (const [i, header] of ['content-encoding: gzip\r\ncontent-length: 4', 'connection: close'].entries()) {
+    origin.intercept = ({ socket }) => Boolean(socket.end(`HTTP/1.1 200 OK\r\n${header}\r\n\r\ndata`))
+    await assert.rejects(downloadFile(url, join(folder, `a${i}`), optionsFor(t, url)), /SHA-256 digest/)
+    await downloadFile(url, join(folder, `b${i}`), { ...optionsFor(t, url), sha256: hash('sha256', 'data') })
   }
 })
 
@@ -98,9 +149,8 @@ test('credentials do not follow a redirect to another origin', async (t) => {
   first.intercept = ({ headers }, response) =>
     Boolean(seen.push(headers.authorization) && response.writeHead(302, { location: urls[1]! }).end())
   second.intercept = ({ headers }) => seen.push(headers.authorization) < 0
-  const options = { addressPolicy: newAddressPolicy(urls), userAgent: '', signal: t.signal, onBytes() {} }
   await downloadFile(urls[0]!, join(await makeTempDir(t), 'file'), {
-    ...options,
+    ...optionsFor(t, ...urls),
     authorization: 'Bearer secret',
   })
   assert.deepEqual(seen, ['Bearer secret', undefined])

@@ -1,9 +1,10 @@
 // Downloads one file from an HTTP(S) origin so that it can be published. A broken connection is resumed with
-// a range request (RFC 9110, section 14), and the SHA-256 digest is computed on the way.
+// a range request (RFC 9110, section 14) if a strong entity tag shows that the file is the same. No piece
+// hash covers these bytes, so every response is checked. The SHA-256 digest is computed on the way.
 
 import { createHash } from 'node:crypto'
 import { type FileHandle, open } from 'node:fs/promises'
-import type { IncomingMessage } from 'node:http'
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { dirname } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatasetFailure } from '@skep/wire/agent/datasets.ts'
@@ -16,6 +17,7 @@ const IDLE_TIMEOUT_MS = 30_000
 /** The download fails after this many requests in a row that got no further into the file. */
 const MAX_REQUESTS_WITHOUT_PROGRESS = 3
 const RETRY_DELAY_MS = 500
+const STRONG_ETAG = /^".{1,254}"$/
 
 /** A failure of the origin or of its data. The message contains no part of a URL except the host. */
 export class OriginError extends Error {
@@ -88,8 +90,6 @@ class Download {
   writtenBytes = 0
   etag: string | undefined
   hasDiskFailed = false
-  /** The `If-Range` value that identifies the file being downloaded. */
-  private validator: string | undefined
   /** The size of the file, or NaN if the origin has not stated it. */
   private sizeBytes = Number.NaN
   private readonly file: FileHandle
@@ -114,13 +114,13 @@ class Download {
       ...(authorization !== undefined && { authorization }),
       ...(this.writtenBytes === 0 && knownEtag !== undefined && { 'if-none-match': knownEtag }),
       ...(this.writtenBytes > 0 &&
-        this.validator !== undefined && { range: `bytes=${this.writtenBytes}-`, 'if-range': this.validator }),
+        this.etag !== undefined && { range: `bytes=${this.writtenBytes}-`, 'if-range': this.etag }),
     }
     let response: IncomingMessage | undefined
     try {
       response = (await openFollowingRedirects(url, { addressPolicy, headers, signal })).response
       if (response.statusCode === 304 && 'if-none-match' in headers) return false
-      await this.acceptResponse(response, new URL(url).host)
+      const endBytes = await this.acceptResponse(response, new URL(url).host)
       for await (const chunk of response as AsyncIterable<Buffer>) {
         await this.onDisk(this.file.writeFile(chunk))
         timer.refresh()
@@ -128,6 +128,7 @@ class Download {
         this.writtenBytes += chunk.length
         onBytes(chunk.length, this.writtenBytes / this.sizeBytes || 0)
       }
+      if (this.writtenBytes > endBytes) throw this.startOver('the response is longer than its range')
       if (this.writtenBytes < this.sizeBytes) throw new Error('the response ended early')
       return true
     } catch (error) {
@@ -138,20 +139,45 @@ class Download {
     }
   }
 
-  /** Checks the status, and starts the file again unless the response continues it. */
-  private async acceptResponse({ statusCode = 0, headers }: IncomingMessage, host: string): Promise<void> {
-    const continues = headers['content-range']?.startsWith(`bytes ${this.writtenBytes}-`)
-    if (statusCode === 206 && this.writtenBytes > 0 && continues) return
-    if (statusCode >= 500 || statusCode === 429) throw new Error(`HTTP status ${statusCode}`)
-    if (statusCode !== 200)
-      throw new OriginError('OriginUnreachable', `cannot download from ${host}: HTTP status ${statusCode}`)
-    this.hash = createHash('sha256')
-    this.writtenBytes = 0
-    this.etag = headers.etag?.startsWith('"') && headers.etag.length <= 256 ? headers.etag : undefined
-    this.validator = this.etag ?? headers['last-modified']
-    this.sizeBytes = Number(headers['content-length'])
-    await this.onDisk(this.file.truncate(0))
-    await this.onDisk(requireFreeSpace(this.directory, this.sizeBytes || 0))
+  /**
+   * Checks a response, and starts the file again unless the response continues it. Returns the offset at
+   * which the body must end, or NaN if that is unknown.
+   */
+  private async acceptResponse({ statusCode = 0, headers }: IncomingMessage, host: string): Promise<number> {
+    const status = `HTTP status ${statusCode}`
+    if (statusCode >= 500 || statusCode === 429) throw new Error(status)
+    if (statusCode === 412 || statusCode === 416) throw this.startOver(status)
+    if (statusCode !== 200 && statusCode !== 206)
+      throw new OriginError('OriginUnreachable', `cannot download from ${host}: ${status}`)
+    const doubt = doubtAboutBody(headers)
+    if (doubt !== null && this.options.sha256 === undefined)
+      throw new OriginError(
+        'InvalidSource',
+        `cannot download from ${host}: ${doubt}; to publish the bytes as they are sent, give their SHA-256 digest`,
+      )
+    const range = rangeOf(statusCode, headers)
+    if (range === null) throw this.startOver('the response has an invalid Content-Range')
+    // SeaweedFS and rclone ignore `If-Range`, so the response itself must show that the file is the same.
+    const isSameFile = this.etag !== undefined && headers.etag === this.etag
+    if (isSameFile && !Number.isNaN(this.sizeBytes) && range.size !== this.sizeBytes)
+      throw this.startOver('the length of the file has changed')
+    if (range.start > 0 && !(isSameFile && range.start === this.writtenBytes))
+      throw this.startOver('the response does not continue the file')
+    this.sizeBytes = range.size
+    if (range.start === 0) {
+      this.hash = createHash('sha256')
+      this.writtenBytes = 0
+      this.etag = headers.etag?.match(STRONG_ETAG)?.[0]
+      await this.onDisk(this.file.truncate(0))
+      await this.onDisk(requireFreeSpace(this.directory, this.sizeBytes || 0))
+    }
+    return range.end
+  }
+
+  /** Makes the next request ask for the whole file, and returns the error that ends this request. */
+  private startOver(reason: string): Error {
+    this.etag = undefined
+    return new Error(reason)
   }
 
   private onDisk(operation: Promise<void>): Promise<void> {
@@ -160,4 +186,28 @@ class Download {
       throw error
     })
   }
+}
+
+/**
+ * Returns the byte offsets of a response's body (`end` is exclusive) and the size of the whole file. Unknown
+ * values are NaN. Returns null if the headers contradict each other.
+ */
+function rangeOf(statusCode: number, headers: IncomingHttpHeaders) {
+  const length = Number(headers['content-length'])
+  // The status does not identify a partial response: rclone sends ranges with status 200.
+  const range = headers['content-range']
+  if (range === undefined) return statusCode === 200 ? { start: 0, end: length, size: length } : null
+  const [, first, last, total] = /^bytes (\d+)-(\d+)\/(\d+)$/.exec(range) ?? []
+  const [start, end, size] = [Number(first), Number(last) + 1, Number(total)]
+  return end <= size && (Number.isNaN(length) || length === end - start) ? { start, end, size } : null
+}
+
+/** Returns why a response's body may not be the file that the user expects, or null. */
+function doubtAboutBody(headers: IncomingHttpHeaders): string | null {
+  const encoding = headers['content-encoding'] || 'identity'
+  // Some S3 servers repeat `aws-chunked` from the upload, although they send plain bytes.
+  if (!/^(identity|aws-chunked)$/i.test(encoding))
+    return `the file has the Content-Encoding ${encoding.slice(0, 40)}`
+  const hasEnd = 'content-length' in headers || headers['transfer-encoding']?.toLowerCase() === 'chunked'
+  return hasEnd ? null : 'the response has no length, so a broken connection would go unnoticed'
 }
