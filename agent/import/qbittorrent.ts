@@ -14,8 +14,7 @@ import type { Dictionary } from '@skep/wire/bittorrent/file-names.ts'
 import { displayName, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import * as v from 'valibot'
 import { parseMagnetLink, readTorrent, type TorrentSource } from '../session/sources.ts'
-import { FileLayout } from '../storage/fs/layout.ts'
-import { bitfieldByteLength, setBit } from '../torrent/state/bitfield.ts'
+import { bitfieldByteLength, hasBit } from '../torrent/state/bitfield.ts'
 import {
   asBytes,
   asCount,
@@ -27,8 +26,12 @@ import {
   commandSourceOf,
   decodeResumeFile,
   lastKnownWriteAt,
+  NO_PROGRESS,
+  type PieceTest,
   type Profile,
   ProfileError,
+  type Progress,
+  progressOf,
 } from './saved-torrent.ts'
 
 const INCOMPLETE_FILE_SUFFIX = '.!qB'
@@ -171,7 +174,7 @@ export function parseQbittorrentTorrent(
   { defaultFolder, folderByCategory }: Folders,
 ): ImportedTorrent {
   const source = torrentFile === null ? magnetSourceOf(resume) : readTorrent(torrentFile)
-  const { files, pieces, isComplete } = readProgress(resume, source.file?.contents ?? null)
+  const { files, pieces, isComplete, isTrusted } = readProgress(resume, source.file?.contents ?? null)
   const category = asText(resume.get('qBt-category')) || null
   const currentFolder = asText(resume.get('save_path'))
   // With automatic torrent management, the category determines the final directory.
@@ -189,7 +192,8 @@ export function parseQbittorrentTorrent(
     incompleteSuffix: INCOMPLETE_FILE_SUFFIX,
     pieces,
     // In seed mode ("Skip hash check"), nothing has checked the files.
-    trustedUntil: asCount(resume.get('seed_mode')) > 0 ? 0 : lastKnownWriteAt(completedAt, savedAtMs),
+    trustedUntil:
+      !isTrusted || asCount(resume.get('seed_mode')) > 0 ? 0 : lastKnownWriteAt(completedAt, savedAtMs),
     tiers: resume.has('trackers')
       ? asList(resume.get('trackers'))
           .map(asTexts)
@@ -221,15 +225,8 @@ function magnetSourceOf(resume: Dictionary): TorrentSource {
   return parseMagnetLink(magnetLink({ infoHashV1, infoHashV2, name: asText(resume.get('name')) }))
 }
 
-function readProgress(
-  resume: Dictionary,
-  contents: Contents | null,
-): Pick<ImportedTorrent, 'files' | 'pieces'> & { readonly isComplete: boolean } {
-  if (contents === null) return { files: [], pieces: '', isComplete: false }
-  const have = new Uint8Array(bitfieldByteLength(contents.piecesCount))
-  // libtorrent stores one byte per piece. Its lowest bit means that the piece is on disk.
-  for (const [piece, flags] of asBytes(resume.get('pieces')).subarray(0, contents.piecesCount).entries())
-    if (flags & 1) setBit(have, piece)
+function readProgress(resume: Dictionary, contents: Contents | null): Progress {
+  if (contents === null) return NO_PROGRESS
   const [paths, priorities] = [asList(resume.get('mapped_files')), asList(resume.get('file_priority'))]
   let nextIndex = 0
   const files = contents.files.map(({ lengthBytes }) => {
@@ -239,11 +236,17 @@ function readProgress(
     const path = asText(paths[index]).replace(/\.!qB$/, '')
     return { path: path || null, priority: toFilePriority(priorities[index]) }
   })
-  const layout = new FileLayout(contents)
-  const isComplete =
-    have.some(Boolean) &&
-    files.every(({ priority }, file) => priority === 'skip' || layout.hasAllPiecesOfFile(file, have))
-  return { files, pieces: have.toBase64(), isComplete }
+  return progressOf(contents, files, readPieces(resume, contents), asTime(resume.get('completed_time')))
+}
+
+function readPieces(resume: Dictionary, { piecesCount }: Contents): PieceTest {
+  const [version, pieces] = [resume.get('file-version'), asBytes(resume.get('pieces'))]
+  if (version !== 1 && version !== 2) return null
+  if (pieces.length === 0) return () => false
+  // libtorrent 2.0 stores one byte per piece. Its lowest bit means that the piece is on disk.
+  if (version === 1) return pieces.length === piecesCount ? (piece) => (pieces[piece]! & 1) === 1 : null
+  // libtorrent 2.1 stores a bitfield.
+  return pieces.length === bitfieldByteLength(piecesCount) ? (piece) => hasBit(pieces, piece) : null
 }
 
 /** qBittorrent uses 0 for "do not download", 1 or 4 for normal, 6 for high and 7 for maximum. */

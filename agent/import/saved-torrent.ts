@@ -2,9 +2,11 @@
 
 import type { ImportedTorrent } from '@skep/wire/agent/import.ts'
 import { type Bencode, decode, describeError } from '@skep/wire/bittorrent/bencode.ts'
-import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { type Dictionary, isDictionary, isList } from '@skep/wire/bittorrent/file-names.ts'
 import type { TorrentSource } from '../session/sources.ts'
+import { FileLayout } from '../storage/fs/layout.ts'
+import { bitfieldByteLength, setBit } from '../torrent/state/bitfield.ts'
 
 /** A profile or one of its torrents cannot be read. The message is for the user. */
 export class ProfileError extends Error {}
@@ -28,6 +30,37 @@ const COMPLETION_TIME_TOLERANCE_MS = 2000
  */
 export const lastKnownWriteAt = (completedAt: number | null, savedAtMs: number): number =>
   Math.ceil(Math.min(savedAtMs, (completedAt ?? Infinity) + COMPLETION_TIME_TOLERANCE_MS))
+
+/** Tells whether the client has a piece. Null if the format of its saved progress is unknown. */
+export type PieceTest = ((piece: number) => boolean) | null
+
+export type Progress = Pick<ImportedTorrent, 'files' | 'pieces'> & {
+  readonly isComplete: boolean
+  /** False if all files must be hashed. */
+  readonly isTrusted: boolean
+}
+
+export const NO_PROGRESS: Progress = { files: [], pieces: '', isComplete: false, isTrusted: true }
+
+/**
+ * Returns a torrent's progress. If the format is unknown, a torrent with a completion time is expected to have
+ * all pieces. Hashing then takes a difference for the user's edit, and not for a gap that may be overwritten.
+ */
+export function progressOf(
+  contents: Contents,
+  files: Progress['files'],
+  hasPiece: PieceTest,
+  completedAt: number | null,
+): Progress {
+  const have = new Uint8Array(bitfieldByteLength(contents.piecesCount))
+  for (let piece = 0; piece < contents.piecesCount; piece++)
+    if (hasPiece === null ? completedAt !== null : hasPiece(piece)) setBit(have, piece)
+  const layout = new FileLayout(contents)
+  const isComplete =
+    have.some(Boolean) &&
+    files.every(({ priority }, file) => priority === 'skip' || layout.hasAllPiecesOfFile(file, have))
+  return { files, pieces: have.toBase64(), isComplete, isTrusted: hasPiece !== null }
+}
 
 export const commandSourceOf = ({ file, link }: TorrentSource): ImportedTorrent['source'] =>
   file === null ? { kind: 'magnet', magnet: link! } : { kind: 'torrent', torrent: file.bytes.toBase64() }

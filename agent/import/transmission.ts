@@ -11,8 +11,7 @@ import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { type Dictionary, isDictionary } from '@skep/wire/bittorrent/file-names.ts'
 import { displayName } from '@skep/wire/bittorrent/magnet.ts'
 import { parseMagnetLink, readTorrent, type TorrentSource } from '../session/sources.ts'
-import { FileLayout } from '../storage/fs/layout.ts'
-import { bitfieldByteLength, hasBit, setBit } from '../torrent/state/bitfield.ts'
+import { bitfieldByteLength, hasBit } from '../torrent/state/bitfield.ts'
 import {
   asBytes,
   asCount,
@@ -24,8 +23,12 @@ import {
   commandSourceOf,
   decodeResumeFile,
   lastKnownWriteAt,
+  NO_PROGRESS,
+  type PieceTest,
   type Profile,
   ProfileError,
+  type Progress,
+  progressOf,
 } from './saved-torrent.ts'
 
 const BLOCK_BYTES = 16 * 1024
@@ -68,7 +71,7 @@ export function parseTransmissionTorrent(
   savedAtMs: number,
 ): ImportedTorrent {
   const resume = asFields(resumeFile)
-  const { files, pieces, isComplete } = readProgress(resume, source.file?.contents ?? null)
+  const { files, pieces, isComplete, isTrusted } = readProgress(resume, source.file?.contents ?? null)
   const [folder, incompleteFolder] = [asText(resume.get('destination')), asText(resume.get('incomplete-dir'))]
   const addedAt = asTime(resume.get('added-date')) ?? Math.floor(savedAtMs)
   const completedAt = isComplete ? (asTime(resume.get('done-date')) ?? addedAt) : null
@@ -84,7 +87,7 @@ export function parseTransmissionTorrent(
     files,
     incompleteSuffix: '.part',
     pieces,
-    trustedUntil: lastKnownWriteAt(completedAt, savedAtMs),
+    trustedUntil: isTrusted ? lastKnownWriteAt(completedAt, savedAtMs) : 0,
     tiers: source.tiers.map((urls) => [...urls]),
     webSeeds: [...source.webSeeds],
     category: null,
@@ -103,11 +106,8 @@ export function parseTransmissionTorrent(
   }
 }
 
-function readProgress(
-  resume: Dictionary,
-  contents: Contents | null,
-): Pick<ImportedTorrent, 'files' | 'pieces'> & { readonly isComplete: boolean } {
-  if (contents === null) return { files: [], pieces: '', isComplete: false }
+function readProgress(resume: Dictionary, contents: Contents | null): Progress {
+  if (contents === null) return NO_PROGRESS
   const [paths, skipped, priorities] = ['files', 'dnd', 'priority'].map((key) =>
     listByFile(resume, key, contents),
   )
@@ -115,12 +115,7 @@ function readProgress(
     path: asText(paths![file]) || null,
     priority: skipped![file] === 1 ? 'skip' : toFilePriority(priorities![file]),
   }))
-  const have = piecesWithAllBlocks(asFields(resume.get('progress')), contents)
-  const layout = new FileLayout(contents)
-  const isComplete =
-    have.some(Boolean) &&
-    files.every(({ priority }, file) => priority === 'skip' || layout.hasAllPiecesOfFile(file, have))
-  return { files, pieces: have.toBase64(), isComplete }
+  return progressOf(contents, files, readPieces(resume, contents), asTime(resume.get('done-date')))
 }
 
 /** Returns a list with one entry per file. Some releases store no entry for an empty file. */
@@ -136,21 +131,24 @@ function listByFile(resume: Dictionary, key: string, { files }: Contents): reado
 const toFilePriority = (value: Bencode | undefined): FilePriority =>
   value === 1 ? 'high' : value === -1 ? 'low' : 'normal'
 
-/** Converts `blocks`, which is "all", "none" or a bitfield of 16 KiB blocks, to a bitfield of pieces. */
-function piecesWithAllBlocks(progress: Dictionary, contents: Contents): Uint8Array {
-  const have = new Uint8Array(bitfieldByteLength(contents.piecesCount))
-  const blocks = asBytes(progress.get('blocks'))
+/**
+ * Reads `blocks`, which is "all", "none" or a bitfield of 16 KiB blocks that can lack its trailing zero bytes.
+ * Resume files have no version number, so any other shape counts as an unknown format.
+ */
+function readPieces(resume: Dictionary, contents: Contents): PieceTest {
+  const blocks = asBytes(asFields(resume.get('progress')).get('blocks'))
   const word = blocks.length <= 4 ? asText(blocks) : ''
-  // Releases up to 3.00 use smaller blocks if 16 KiB does not divide a piece. Such pieces are found by
-  // hashing.
-  if (word === 'none' || (word !== 'all' && contents.pieceLengthBytes % BLOCK_BYTES !== 0)) return have
-  for (let piece = 0; piece < contents.piecesCount; piece++) {
+  if (word === 'all' || word === 'none') return () => word === 'all'
+  const maxLength = bitfieldByteLength(Math.ceil(contents.lengthBytes / BLOCK_BYTES))
+  if (blocks.length === 0 || blocks.length > maxLength) return null
+  // Releases up to 3.00 use smaller blocks if 16 KiB does not divide a piece.
+  if (contents.pieceLengthBytes % BLOCK_BYTES !== 0) return null
+  return (piece) => {
     let block = (piece * contents.pieceLengthBytes) / BLOCK_BYTES
     const end = block + Math.ceil(pieceBytes(contents, piece) / BLOCK_BYTES)
     while (block < end && block < blocks.length * 8 && hasBit(blocks, block)) block++
-    if (word === 'all' || block === end) setBit(have, piece)
+    return block === end
   }
-  return have
 }
 
 function readGoal(ratio: Dictionary, idle: Dictionary): GoalOverrides {

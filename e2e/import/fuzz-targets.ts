@@ -21,6 +21,7 @@ const TORRENT = encode({
 })
 const QBITTORRENT_FIELDS = {
   'info-hash': new Uint8Array(20).fill(1),
+  'file-version': 1,
   save_path: '/downloads',
   pieces: Uint8Array.of(1, 0, 1),
   mapped_files: ['a/new.bin.!qB', '', 'b/2.bin'],
@@ -41,7 +42,18 @@ const TRANSMISSION_FIELDS = {
   'ratio-limit': { 'ratio-mode': 1, 'ratio-limit': '2.500000' },
   'speed-limit-up': { 'use-speed-limit': 1, 'speed-Bps': 5 },
 }
-const ODD_VALUES: readonly Encodable[] = [-1, 0, 2n ** 70n, '', 'all', [], [[]], ['../x', '/x', 'a/./x'], {}]
+const ODD_VALUES: readonly Encodable[] = [
+  -1,
+  0,
+  2,
+  2n ** 70n,
+  '',
+  'all',
+  [],
+  [[]],
+  ['../x', '/x', 'a/./x'],
+  {},
+]
 
 /** Returns a resume file in which one field has an unexpected value, or some bytes are damaged. */
 function damagedResumeFile(random: Random, fields: Readonly<Record<string, Encodable>>): Uint8Array {
