@@ -2,17 +2,18 @@
 // must fail instead of reporting success. e2e/qbittorrent/ compares it with qBittorrent.
 
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
-import { singleFileTorrent } from '../ownership.case.ts'
-import { makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
+import { parseQbittorrentTorrent } from '../import/qbittorrent.ts'
+import { singleFileTorrent, twoFileTorrent } from '../ownership.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
 import { Form } from './form.ts'
 import { LoginSessions } from './sessions.ts'
 
-async function startApi(t: TestContext, qbittorrentApi = true) {
-  const folder = await makeTempDir(t)
+async function startApi(t: TestContext, qbittorrentApi = true, baseDir?: string) {
+  const folder = baseDir ?? (await makeTempDir(t))
   const agent = await startTestAgent(folder, { qbittorrentApi })
   const token = readFileSync(join(folder, 'data/control-token'), 'utf8').trim()
   const bearer: Record<string, string> = { authorization: `Bearer ${token}` }
@@ -142,6 +143,54 @@ test("a known torrent keeps its trackers, and a category's directory applies", a
     [join(downloadDir, 'shows'), '', 'metaDL', '', -1],
   )
   assert.deepEqual(Object.keys(await json('torrents/categories')), ['__proto__'])
+})
+
+test("paths keep the user's symbolic links, and file names ignore the display name", async (t) => {
+  const [base, album] = [await makeTempDir(t), twoFileTorrent()]
+  const [files, music] = [join(base, 'files'), join(base, 'music')]
+  for (const { path, data } of album.files) {
+    mkdirSync(dirname(join(base, 'disk/a', path)), { recursive: true })
+    writeFileSync(join(base, 'disk/a', path), data)
+  }
+  symlinkSync('disk', files)
+  symlinkSync('disk/a', music)
+  const { client, send, stop } = await startApi(t, true, base)
+  const resume = new Map([
+    ['qBt-name', Buffer.from('Renamed')],
+    ['save_path', Buffer.from(music)],
+  ])
+  const folders = { defaultFolder: null, folderByCategory: new Map() }
+  await client.request({
+    command: 'import',
+    torrent: parseQbittorrentTorrent(resume, album.torrentFileBytes, 1, folders),
+  })
+  await waitForTorrent(client, isSeeding)
+  await client.request({ command: 'publish', path: join(files, 'a/album/one.flac') })
+  await client.request({ command: 'settings', downloadDir: 'new', incompleteDir: 'temp' })
+  await send('torrents/createCategory', { category: 'music', savePath: music })
+  await send('torrents/add', { urls: ['a', 'b', 'c'].map(magnet).join('\n') })
+  await send('torrents/setLocation', { hashes: 'b'.repeat(40), location: music })
+  await client.request({ command: 'set-category', torrents: ['c'.repeat(40)], category: 'music', move: true })
+  await stop()
+
+  const { json } = await startApi(t, true, base)
+  const rows: Record<string, string>[] = await json('torrents/info?sort=name')
+  assert.deepEqual(
+    rows.map((row) => [row.save_path, row.download_path, row.content_path]),
+    [
+      [music, '', `${music}/album`],
+      [`${files}/new`, `${files}/temp`, ''],
+      [music, '', ''],
+      [music, `${files}/temp`, ''],
+      [`${files}/a/album`, '', `${files}/a/album/one.flac`],
+    ],
+  )
+  assert.equal((await json(`torrents/files?hash=${album.infoHash}`))[0].name, 'album/one.flac')
+  assert.equal((await json(`torrents/properties?hash=${album.infoHash}`)).save_path, music)
+  assert.doesNotMatch(
+    JSON.stringify([await json('sync/maindata'), await json('app/preferences')]),
+    /\/disk\//,
+  )
 })
 
 test("a session ends when its device is revoked, and one device cannot end another's sessions", () => {

@@ -15,6 +15,8 @@ import { ApiError, type Form } from './form.ts'
 export type QbittorrentAgent = ControlledAgent & {
   getSettings(): Settings
   findTorrentRow(infoHash: string): TorrentRow | undefined
+  /** Returns the row with its paths as the user spelled them. Tools compare paths as text. */
+  withGivenPaths(row: TorrentRow): TorrentRow
   /** Returns the whole announce URLs of a torrent's own trackers. */
   listAnnounceUrls(infoHash: string): readonly string[]
   getTransferTotals(): { readonly downloadedBytes: number; readonly uploadedBytes: number }

@@ -97,11 +97,11 @@ function queries(
     'torrents/count': () => text(String(backend.findRows(['all']).length)),
     'torrents/properties': (form) => json(torrentProperties(agent, backend.rowOf(form), Date.now())),
     'torrents/files'(form) {
-      const { infoHash, name } = backend.rowOf(form)
+      const { infoHash } = backend.rowOf(form)
       const { files = [], info } = agent.getTorrentDetails(infoHash, ['files', 'info'])!
       const indexes = new Set(form.list('indexes', '|').map(Number))
       const wanted = files.filter(({ file }) => indexes.size === 0 || indexes.has(file))
-      return json(wanted.map((file) => fileFields(file, info?.hasFolder ? `${name}/` : '')))
+      return json(wanted.map((file) => fileFields(file, info!.pathPrefix)))
     },
     'torrents/trackers': async (form) => json(await listTrackers(backend.rowOf(form))),
     'torrents/categories': () => json(categoryMap(agent.getAgentRow().categories)),

@@ -70,7 +70,12 @@ export class TorrentListing {
   private lookUp(row: TorrentRow): CachedTorrent {
     const cached = this.cache.get(row.infoHash)
     if (cached?.row === row) return cached
-    const fields = torrentFields(row, this.cachedGoal!, this.backend.agent.listAnnounceUrls(row.infoHash))
+    const { agent } = this.backend
+    const fields = torrentFields(
+      agent.withGivenPaths(row),
+      this.cachedGoal!,
+      agent.listAnnounceUrls(row.infoHash),
+    )
     const json = JSON.stringify(fields).slice(0, -1)
     const updated = { row, fields, json, changedAt: this.rid + 1 }
     this.cache.set(row.infoHash, updated)

@@ -123,7 +123,7 @@ export function torrentProperties(agent: QbittorrentAgent, row: TorrentRow, nowM
     trackers = [],
   } = agent.getTorrentDetails(row.infoHash, ['info', 'pieces', 'trackers'])!
   const { seedingGoal } = agent.getSettings()
-  const fields = torrentFields(row, seedingGoal, [])
+  const fields = torrentFields(agent.withGivenPaths(row), seedingGoal, [])
   const { hash, name, infohash_v1, infohash_v2, save_path, download_path, total_size, has_metadata } = fields
   const { seeding_time, time_active, eta } = timeFields(row, seedingGoal, nowMs)
   const nextAnnounceAt = trackers.find(({ nextAt }) => nextAt !== null)?.nextAt ?? nowMs

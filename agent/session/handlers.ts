@@ -111,6 +111,17 @@ export class CommandHandler implements ControlledAgent {
     return this.options.session.torrentsByInfoHash.get(infoHash)?.toStatusRow()
   }
 
+  withGivenPaths(row: TorrentRow): TorrentRow {
+    const { session, allowedPaths } = this.options
+    const dirs = session.torrentsByInfoHash.get(row.infoHash)?.record.givenFolders ?? []
+    return {
+      ...row,
+      folder: allowedPaths.asGiven(row.folder, dirs),
+      finalFolder: row.finalFolder && allowedPaths.asGiven(row.finalFolder, dirs),
+      path: row.path && allowedPaths.asGiven(row.path, dirs),
+    }
+  }
+
   /** Returns the whole announce URLs of a torrent's own trackers. They can contain a passkey. */
   listAnnounceUrls(infoHash: string): string[] {
     const { session, sessionContext } = this.options
@@ -199,11 +210,7 @@ export class CommandHandler implements ControlledAgent {
         session.requireTorrents([command.torrent])[0]!.connectToPeers(command.peers.map(parsePeerAddress))
         return null
       case 'move':
-        return summarizeKeptFiles(
-          await session
-            .requireTorrents([command.torrent])[0]!
-            .move(await allowedPaths.resolveDestination(command.folder)),
-        )
+        return await this.moveTorrent(command)
       case 'rename':
         return summarizeKeptFiles(
           await session.requireTorrents([command.torrent])[0]!.rename(command.file, command.name),
@@ -211,6 +218,14 @@ export class CommandHandler implements ControlledAgent {
       default:
         return await this.dispatchOrganizingCommand(command)
     }
+  }
+
+  private async moveTorrent({ torrent, folder }: CommandOf<'move'>): Promise<CommandResult> {
+    const { session, allowedPaths } = this.options
+    const entry = session.requireTorrents([torrent])[0]!
+    const kept = await entry.move(await allowedPaths.resolveDestination(folder))
+    await entry.updateRecord({ givenFolders: [allowedPaths.toAbsolute(folder)] })
+    return summarizeKeptFiles(kept)
   }
 
   private runDatasetCommand(command: DatasetCommand): CommandResult {
@@ -261,7 +276,8 @@ export class CommandHandler implements ControlledAgent {
         await Promise.all(entries.map((entry) => entry.updateRecord({ goal: command.goal })))
         return null
       case 'save-category': {
-        const folder = command.folder === null ? null : await allowedPaths.resolveDestination(command.folder)
+        const folder = command.folder === null ? null : allowedPaths.toAbsolute(command.folder)
+        if (folder !== null) await allowedPaths.resolveDestination(folder)
         await session.settingsStore.saveCategory({ name: command.name, folder })
         return null
       }
@@ -291,8 +307,8 @@ export class CommandHandler implements ControlledAgent {
     for (const name of ['downloadDir', 'incompleteDir'] as const) {
       const path = changed[name]
       if (typeof path !== 'string') continue
-      changed[name] = await allowedPaths.resolveDestination(path)
-      await makeFolder(changed[name])
+      await makeFolder(await allowedPaths.resolveDestination(path))
+      changed[name] = allowedPaths.toAbsolute(path)
     }
     await session.updateSettings(changed)
     if (changed.downloadDir !== undefined) await freeSpaceMonitor.setFolder(changed.downloadDir)
@@ -307,7 +323,9 @@ export class CommandHandler implements ControlledAgent {
       goal = {},
       incompleteDir = session.settingsStore.settings.incompleteDir,
     } = command
-    const outputPath = await allowedPaths.resolveDestination(folder ?? defaultFolderOf(session, category))
+    const given = allowedPaths.toAbsolute(folder ?? defaultFolderOf(session, category))
+    const givenFolders = incompleteDir === null ? [given] : [given, allowedPaths.toAbsolute(incompleteDir)]
+    const outputPath = await allowedPaths.resolveDestination(given)
     // `overwrite` refers to the files at the destination, so it must not apply in the incomplete directory.
     const incompletePath =
       incompleteDir === null || overwrite ? null : await allowedPaths.resolveDestination(incompleteDir)
@@ -321,7 +339,7 @@ export class CommandHandler implements ControlledAgent {
       folder: outputPath,
       incompleteDir: incompletePath,
       keepsExisting: command.merge === false,
-      initialFields: { category, goal, forced: start === 'forced' },
+      initialFields: { category, goal, givenFolders, forced: start === 'forced' },
       sequential,
       trackers,
       labels,

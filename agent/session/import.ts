@@ -77,6 +77,7 @@ export async function importTorrent(
     importedFiles: imported,
     initialFields: {
       ...fields,
+      givenFolders: [folder, ...searchFolders].map((dir) => allowedPaths.toAbsolute(dir)),
       name,
       files: Object.fromEntries(priorities),
       filesWithSuffix: imported?.filesWithSuffix ?? [],

@@ -31,11 +31,15 @@ export async function assignCategory(
   { category, move }: Extract<Command, { command: 'set-category' }>,
 ): Promise<KeptFiles> {
   if (move) for (const entry of entries) entry.throwIfInPublishDir('move')
-  const folder = move ? await allowedPaths.resolveDestination(defaultFolderOf(session, category)) : null
+  const given = defaultFolderOf(session, category)
+  const folder = move ? await allowedPaths.resolveDestination(given) : null
   if (category !== null) await session.settingsStore.ensureCategory(category)
   const kept: KeptFile[][] = []
   for (const entry of entries) {
-    if (folder !== null) kept.push(await entry.setDestination(folder))
+    if (folder !== null) {
+      kept.push(await entry.setDestination(folder))
+      await entry.updateRecord({ givenFolders: [given] })
+    }
     if (entry.record.category !== category) await entry.updateRecord({ category })
   }
   return summarizeKeptFiles(kept.flat())

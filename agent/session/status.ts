@@ -173,6 +173,8 @@ function missingWantedBytes(
   return totalBytesOfPieces(contents, count, count > 0 && isMissing(last))
 }
 
+export const pathPrefixOf = ({ folder, name }: Contents): string => (folder ? `${name}/` : '')
+
 /** Returns a row for each file except pad files. A null `have` means that nothing is downloaded. */
 export const fileRows = (
   contents: Contents,
@@ -184,7 +186,7 @@ export const fileRows = (
     const { path, lengthBytes, offsetBytes } = contents.files[at]!
     const progress = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
     const savedAs = savedPath(at)
-    const originalPath = (contents.folder ? `${contents.name}/` : '') + path.join('/')
+    const originalPath = pathPrefixOf(contents) + path.join('/')
     return {
       file,
       path: path.join('/'),

@@ -56,6 +56,7 @@ import { handshakeInfoHashes, mergeTorrentFileUrls, type TorrentRecord } from '.
 import { streamableFileOf } from './state/stream-reader.ts'
 import {
   fileRows,
+  pathPrefixOf,
   peerRows,
   pieceMap,
   reuseUnchangedRows,
@@ -1038,7 +1039,7 @@ export class TorrentHandle {
             comment: contents.comment ?? '',
             createdBy: contents.createdBy ?? '',
             createdAt: contents.createdAtMs ?? null,
-            hasFolder: contents.folder,
+            pathPrefix: pathPrefixOf(contents),
             pieceLengthBytes: contents.pieceLengthBytes,
             piecesCount: contents.piecesCount,
           },

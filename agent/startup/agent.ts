@@ -94,6 +94,10 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
     const session = new Session({ context: shared, settingsStore })
     await session.loadAndStartTorrents()
     shutdownCleanups.push(() => session.stop())
+    if (config.qbittorrentApi)
+      await allowedPaths.resolveGivenDirs(
+        [...session.torrentsByInfoHash.values()].flatMap(({ record }) => record.givenFolders),
+      )
     const services = distinctApiEndpoints(context.trackerApiUrls ?? [], shared.extraTrackerUrls)
     if (config.name !== null)
       shutdownCleanups.push(
@@ -135,6 +139,7 @@ async function startWatchDir(
     const { downloadDir, incompleteDir } = session.settingsStore.settings
     return await session.add(found, {
       ...DEFAULT_ADD_OPTIONS,
+      initialFields: { givenFolders: [downloadDir] },
       folder: await allowedPaths.resolveDestination(downloadDir),
       incompleteDir: incompleteDir === null ? null : await allowedPaths.resolveDestination(incompleteDir),
     })

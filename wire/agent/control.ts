@@ -609,8 +609,8 @@ export type TorrentInfo = {
   readonly createdBy: string
   /** Unix time in milliseconds, or null if unknown. */
   readonly createdAt: number | null
-  /** True if the paths of `FileRow` are below a folder with the torrent's name. */
-  readonly hasFolder: boolean
+  /** The folder that holds the paths of `FileRow`, with a slash, or empty. It can differ from the shown name. */
+  readonly pathPrefix: string
   readonly pieceLengthBytes: number
   readonly piecesCount: number
 }

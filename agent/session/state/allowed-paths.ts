@@ -15,11 +15,33 @@ const MAX_LISTING_ENTRIES = 10_000
 export class AllowedPaths {
   readonly boundary: WriteBoundary
   private readonly allowedDirs: readonly string[]
+  /** Where the directories that the user has named led when they were last resolved. */
+  private readonly realDirs = new Map<string, string>()
 
   /** `roots` are the allowed directories. Relative ones are resolved against the working directory. */
   constructor(roots: readonly string[], boundary = new WriteBoundary()) {
     this.boundary = boundary
     this.allowedDirs = [...new Set(roots.map((root) => resolve(root)))]
+  }
+
+  /** Returns `path` as an absolute path, without resolving symbolic links. */
+  toAbsolute(path: string): string {
+    return resolve(this.allowedDirs[0]!, path)
+  }
+
+  /** Prepares `asGiven` for the allowed directories, and for those that the user named in an earlier run. */
+  async resolveGivenDirs(dirs: readonly string[]): Promise<void> {
+    for (const dir of new Set([...this.allowedDirs, ...dirs]))
+      this.realDirs.set(dir, await realPathOfExistingPrefix(dir).catch(() => dir))
+  }
+
+  /** Spells a resolved path through the first of `dirs`, or else of the allowed directories, that contains it. */
+  asGiven(path: string, dirs: readonly string[]): string {
+    for (const dir of [...dirs, ...this.allowedDirs]) {
+      const real = this.realDirs.get(dir) ?? dir
+      if ((path + sep).startsWith(real + sep)) return dir + path.slice(real.length)
+    }
+    return path
   }
 
   /**
@@ -28,7 +50,7 @@ export class AllowedPaths {
    */
   async resolveAllowedPath(path: string): Promise<string> {
     if (path.includes('\0')) throw new CommandError('forbidden', 'a path must not contain a NUL byte')
-    const resolved = await realPathOfExistingPrefix(resolve(this.allowedDirs[0]!, path))
+    const resolved = await realPathOfExistingPrefix(this.toAbsolute(path))
     if ((await this.boundary.accessZoneOf(resolved)) === 'reserved')
       throw new CommandError(
         'forbidden',
@@ -47,6 +69,7 @@ export class AllowedPaths {
   /** Like `resolveAllowedPath`, for a directory that is to hold downloads. */
   async resolveDestination(path: string): Promise<string> {
     const resolved = await this.resolveAllowedPath(path)
+    this.realDirs.set(this.toAbsolute(path), resolved)
     if (!(await this.boundary.isInPublishDir(resolved))) return resolved
     throw new CommandError(
       'forbidden',

@@ -39,6 +39,8 @@ export type TorrentRecord = {
   /** Web seed URLs (BEP 19). */
   readonly webSeeds: readonly string[]
   readonly folder: string
+  /** `folder` and `finalFolder` as the user spelled them, with symbolic links. Used only to report paths. */
+  readonly givenFolders: readonly string[]
   /** The previous download directories while a move is unfinished; otherwise empty. */
   readonly from: readonly string[]
   readonly paused: boolean
@@ -122,6 +124,7 @@ export const RECORD_DEFAULTS = {
   tiers: [],
   trackers: [],
   webSeeds: [],
+  givenFolders: [],
   from: [],
   names: {},
   paused: false,
