@@ -82,9 +82,9 @@ function createClusterState(): {
   )
   const hashes = hash('blake2s256', IMPORTED_PASSKEY, 'base64')
   log.apply(
-    passkeyImportEntry({ do: 'stage', id: 1, isFirst: true, names: ['i'], hashes, createdAtSeconds: 1 }),
+    passkeyImportEntry({ action: 'stage', id: 1, isFirst: true, names: ['i'], hashes, createdAtSeconds: 1 }),
   )
-  log.apply(passkeyImportEntry({ do: 'commit', id: 1 }))
+  log.apply(passkeyImportEntry({ action: 'commit', id: 1 }))
   passkeys.push(IMPORTED_PASSKEY)
   const { number } = listCredentials(store, 'key')[0]!
   return {

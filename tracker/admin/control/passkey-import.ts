@@ -63,11 +63,11 @@ export async function importPasskeyBatch(
   const id = isFirst ? newImportId : importId
   const status = () => passkeyImportStatusOf(store)
   const stage = (names: readonly string[], hashes: string, opens: boolean) =>
-    commitEntry(passkeyImportEntry({ do: 'stage', id, isFirst: opens, names, hashes, createdAtSeconds }))
+    commitEntry(passkeyImportEntry({ action: 'stage', id, isFirst: opens, names, hashes, createdAtSeconds }))
   const discard = async (): Promise<AdminChangeResult> => {
     let result: AdminChangeResult = { kind: 'done' }
     while (result.kind === 'done' && (status().openId === id || status().isDiscarding))
-      result = await commitEntry(passkeyImportEntry({ do: 'discard', id }))
+      result = await commitEntry(passkeyImportEntry({ action: 'discard', id }))
     return result
   }
   if (isFirst) await discard()
@@ -90,7 +90,7 @@ export async function importPasskeyBatch(
   const progress = { kind: 'done', importId: id, stagedRows: status().stagedRows } as const
   if (status().openId !== id) return IMPORT_NOT_OPEN
   if (!isLast) return progress
-  const committed = await commitEntry(passkeyImportEntry({ do: 'commit', id }))
+  const committed = await commitEntry(passkeyImportEntry({ action: 'commit', id }))
   if (status().lastCommittedId === id) return progress
   return committed.kind === 'done' ? IMPORT_NOT_OPEN : committed
 }

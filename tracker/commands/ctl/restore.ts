@@ -62,7 +62,8 @@ export async function verifyBackupOrGetExitCode(
 }
 
 /** Returns the shard that wrote a backup. A backup of all shards counts as one of shard 0. */
-export const shardOfBackup = ({ birth }: BackupHeader): number => (birth as BootstrapRecord).shard ?? 0
+export const shardOfBackup = ({ bootstrapRecord }: BackupHeader): number =>
+  (bootstrapRecord as BootstrapRecord).shard ?? 0
 
 export async function runRestore(context: CtlContext, file: string): Promise<number | undefined> {
   const { options, resolvedConfig, printToStderr, client } = context

@@ -4,7 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync, statSync } from 'node:fs'
 import { UsageError } from '@skep/cli/command.ts'
-import { FAILURE, IO } from '@skep/cli/exit-codes.ts'
+import { IO } from '@skep/cli/exit-codes.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import {
@@ -128,11 +128,10 @@ async function mergeBackupFiles(
 }
 
 async function saveBackup(
-  { options, wantsJson, print, printToStderr }: CtlContext,
+  { wantsJson, print, printToStderr }: CtlContext,
   file: string,
   pieces: AsyncIterable<Uint8Array>,
 ): Promise<number | undefined> {
-  const includeCredentials = options.withCredentials === true
   const bytes = await writeBackup(file, pieces).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
     printToStderr(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
@@ -140,15 +139,9 @@ async function saveBackup(
   })
   if (bytes === null) return IO
   const header = await verifyBackupFile(readFileAsStream(file))
-  if (includeCredentials && !header.hasCredentials) {
-    printToStderr(
-      `${file} was saved without credentials, because the replica runs an older release; upgrade it first`,
-    )
-    return FAILURE
-  }
   print(
     wantsJson
-      ? JSON.stringify({ file, ...backupHeaderJson(header), bytes }, null, 2)
+      ? JSON.stringify({ file, ...header, bytes }, null, 2)
       : `${file}: ${describeBackup(header, bytes)}`,
   )
   return
@@ -174,16 +167,13 @@ function rehashBackupWithRandomSeed(source: AsyncIterable<Uint8Array>): AsyncIte
 
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
 function describeBackup(
-  { clusterId, index, birth: bootstrap, hasCredentials }: BackupHeader,
+  { clusterId, index, bootstrapRecord, hasCredentials }: BackupHeader,
   fileBytes: number,
 ): string {
-  const { limits } = bootstrap as BootstrapRecord
+  const { limits } = bootstrapRecord as BootstrapRecord
   const capacity = `${formatCount(limits.torrents, 'torrent')} and ${formatCount(limits.pages4 * UNITS_PER_PAGE, 'IPv4 peer')}`
   return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}, ${hasCredentials ? 'with' : 'without'} credentials`
 }
-
-/** Returns a backup's header for `--json`. The file stores the bootstrap record under the key `birth`. */
-const backupHeaderJson = ({ birth: bootstrap, ...header }: BackupHeader): object => ({ ...header, bootstrap })
 
 async function verifyAndDescribeBackupFile(
   { wantsJson, print, printToStderr }: CtlContext,
@@ -193,7 +183,7 @@ async function verifyAndDescribeBackupFile(
   if (typeof header === 'number') return header
   print(
     wantsJson
-      ? JSON.stringify({ file, ...backupHeaderJson(header) }, null, 2)
+      ? JSON.stringify({ file, ...header }, null, 2)
       : `${file}: ${describeBackup(header, statSync(file).size)}`,
   )
   return

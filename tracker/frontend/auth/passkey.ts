@@ -40,11 +40,14 @@ export function passkeyMac({
   fields.writeUInt32BE(number >>> 0, 4)
   fields.writeUInt32BE(expirySeconds >>> 0, 8)
   if (infoHash !== null) fields.set(infoHash, 12)
-  return createHmac('sha256', signingKey)
-    .update('skep ticket')
-    .update(fields)
-    .digest()
-    .subarray(0, MAC_LENGTH_BYTES)
+  return (
+    createHmac('sha256', signingKey)
+      // Issued passkeys depend on this label, so it cannot change.
+      .update('skep ticket')
+      .update(fields)
+      .digest()
+      .subarray(0, MAC_LENGTH_BYTES)
+  )
 }
 
 /** Returns the passkey as it appears in an announce URL. */

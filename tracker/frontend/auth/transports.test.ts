@@ -62,8 +62,10 @@ function importPasskeys({ replica }: TransportFixture, passkeys: Record<string, 
     names: Object.keys(passkeys).map((name) => name.slice(0, 32)),
     hashes: hashes.toString('base64'),
   }
-  replica.applyEntry(passkeyImportEntry({ do: 'stage', id: 1, isFirst: true, createdAtSeconds: 1, ...rows }))
-  if (isCommitted) replica.applyEntry(passkeyImportEntry({ do: 'commit', id: 1 }))
+  replica.applyEntry(
+    passkeyImportEntry({ action: 'stage', id: 1, isFirst: true, createdAtSeconds: 1, ...rows }),
+  )
+  if (isCommitted) replica.applyEntry(passkeyImportEntry({ action: 'commit', id: 1 }))
   return passkeys
 }
 

@@ -18,7 +18,7 @@ const LEADER_ID = 3
 const incarnationInfoOf = (nonce: string, incarnation: number): IncarnationInfo => ({
   nonce,
   incarnation,
-  began: 0,
+  writeBatchCount: 0,
   lastIndex: 0,
 })
 const advertisedAddressOf = (nonce: string, incarnation: number, address: string): AdvertisedAddress => ({

@@ -17,12 +17,12 @@ import {
 const incarnationInfoOf = (
   nonce: string,
   incarnation: number,
-  began: number,
+  writeBatchCount: number,
   lastIndex = 10,
 ): IncarnationInfo => ({
   nonce,
   incarnation,
-  began,
+  writeBatchCount,
   lastIndex,
 })
 const connectingMemberContext = (change: Partial<ConnectingMemberContext> = {}): ConnectingMemberContext => ({
@@ -67,52 +67,52 @@ const ADMISSION_CASES: readonly (readonly [
     'a copied data directory that lacks one synced log write',
     incarnationInfoOf('b', 5, 49),
     {},
-    'older life, final',
+    'stale copy, final',
   ],
-  ['an old copy that kept running on its own', incarnationInfoOf('b', 3, 60), {}, 'older life, final'],
+  ['an old copy that kept running on its own', incarnationInfoOf('b', 3, 60), {}, 'stale copy, final'],
   [
     'a copied data directory that repeats a start count',
     incarnationInfoOf('b', 4, 60),
     {},
-    'older life, final',
+    'stale copy, final',
   ],
   [
     'a log that ends before the acknowledged index',
     incarnationInfoOf('b', 5, 50, 10),
     { matchIndex: 11 },
-    'older life, final',
+    'stale copy, final',
   ],
   ['a log that reaches the acknowledged index', incarnationInfoOf('b', 5, 50, 11), { matchIndex: 11 }, 'in'],
-  ['a copy that connects to a follower', incarnationInfoOf('b', 5, 49), { isLeader: false }, 'older life'],
+  ['a copy that connects to a follower', incarnationInfoOf('b', 5, 49), { isLeader: false }, 'stale copy'],
   [
     'a copy of the connected leader',
     incarnationInfoOf('b', 5, 49),
     { isLeader: false, hasSameIdAsLeader: true, otherProcessWithSameId: { alive: false } },
-    'older life, final',
+    'stale copy, final',
   ],
   [
     'a duplicate whose original may have exited',
     incarnationInfoOf('b', 5, 50),
     { otherProcessWithSameId: { alive: false } },
-    'held',
+    'possible duplicate',
   ],
   [
     'a duplicate whose original responds',
     incarnationInfoOf('b', 5, 50),
     { otherProcessWithSameId: { alive: true } },
-    'doubled, final',
+    'duplicate, final',
   ],
   [
     'a duplicate whose original responds to a follower',
     incarnationInfoOf('b', 5, 50),
     { isLeader: false, otherProcessWithSameId: { alive: true } },
-    'doubled',
+    'duplicate',
   ],
   [
     'a duplicate of the leader',
     incarnationInfoOf('b', 5, 50),
     { isLeader: false, hasSameIdAsLeader: true, otherProcessWithSameId: { alive: true } },
-    'doubled, final',
+    'duplicate, final',
   ],
 ]
 
@@ -122,7 +122,7 @@ for (const [what, dials, change, expected] of ADMISSION_CASES)
     const verdict =
       rejection === null ? 'in' : `${rejection.code}${rejection.final === true ? ', final' : ''}`
     assert.equal(verdict, expected)
-    if (rejection !== null && rejection.code !== 'held')
+    if (rejection !== null && rejection.code !== 'possible duplicate')
       assert.match(
         rejection.message,
         /^"r2" \(member 2\) is running .*will not vote or serve requests.*--join/,
@@ -144,7 +144,7 @@ test('a follower admits a restarted member provisionally, and the leader decides
   assert.deepEqual(incarnations.knownIncarnationOf(2), report)
   assert.equal(
     incarnations.checkConnectingMember(2, incarnationInfoOf('a', 4, 40), follows)!.code,
-    'older life',
+    'stale copy',
   )
 })
 
@@ -197,7 +197,7 @@ test('the recorded process starts of other members survive a restart, and a corr
   assert.equal(
     newRegistry(stored).checkConnectingMember(2, incarnationInfoOf('b', 5, 49), connectingMemberContext())!
       .code,
-    'older life',
+    'stale copy',
   )
   for (let at = 0; at < stored.length; at++) {
     const corrupt = Uint8Array.from(stored)
@@ -224,14 +224,23 @@ test('a heartbeat with a commit index beyond the log yields an error message ins
   )
 })
 
-test('handshake messages with and without process start details are compatible with version 0.1.0', () => {
-  const old = { clusterId: 'c', from: 2, to: 1, name: 'r2', channel: 0, level: 1, incarnation: 3, dial: 4 }
+test('handshake messages with and without process start details are decoded', () => {
+  const old = {
+    clusterId: 'c',
+    from: 2,
+    to: 1,
+    name: 'r2',
+    channel: 0,
+    maxClusterVersion: 1,
+    incarnation: 3,
+    dial: 4,
+  }
   assert.deepEqual(decodeHello(encodeHello(old)), old)
-  const told = { ...old, life: incarnationInfoOf('ab', 3, 7) }
+  const told = { ...old, incarnationInfo: incarnationInfoOf('ab', 3, 7) }
   assert.deepEqual(decodeHello(encodeHello(told)), told)
   // The encoded hello is plain JSON, so version 0.1.0 can read it and ignore the fields it does not know.
   assert.deepEqual(JSON.parse(new TextDecoder().decode(encodeHello(told))), told)
-  const odd = { ...old, life: { nonce: 7 } as unknown as IncarnationInfo }
+  const odd = { ...old, incarnationInfo: { nonce: 7 } as unknown as IncarnationInfo }
   assert.deepEqual(decodeHello(encodeHello(odd)), old)
 })
 
@@ -246,13 +255,13 @@ test('a data directory that is never rolled back is never rejected, across resta
     fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
       const incarnations = newRegistry()
       let [batch, incarnation, nonce] = [0, 0, '']
-      let began = 0
+      let writeBatchCount = 0
       for (const { writes, restarts, isLeader, heard } of [
         { writes: 1, restarts: true, isLeader: true, heard: false },
         ...steps,
       ]) {
         if (restarts) {
-          began = batch
+          writeBatchCount = batch
           nonce = `n${++incarnation}`
           batch += 2
           incarnations.onLeadershipChange(isLeader, () => true)
@@ -260,7 +269,7 @@ test('a data directory that is never rolled back is never rejected, across resta
         assert.equal(
           incarnations.checkConnectingMember(
             2,
-            incarnationInfoOf(nonce, incarnation, began, batch),
+            incarnationInfoOf(nonce, incarnation, writeBatchCount, batch),
             connectingMemberContext({ isLeader }),
           ),
           null,

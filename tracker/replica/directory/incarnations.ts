@@ -165,7 +165,7 @@ export class IncarnationRegistry {
     if (info === null) return null
     const rejection = this.rejectionIfDataDirIsCopy(id, info, context)
     if (rejection !== null) {
-      if (rejection.code === 'held') return rejection
+      if (rejection.code === 'possible duplicate') return rejection
       this.rejectedConnectionCount++
       this.lastRejectionReason = rejection.message
       return rejection
@@ -184,13 +184,13 @@ export class IncarnationRegistry {
     if (known?.nonce === info.nonce) return null
     const label = `"${context.name}" (member ${id})`
     const staleCopyRejection = (reason: string): Rejection => ({
-      code: 'older life',
+      code: 'stale copy',
       message: staleCopyMessage(label, reason),
       final: context.isLeader || (context.hasSameIdAsLeader && context.otherProcessWithSameId !== null),
     })
-    if (known !== undefined && info.began < known.batch)
+    if (known !== undefined && info.writeBatchCount < known.batch)
       return staleCopyRejection(
-        `its log had ${info.began} write batches at startup, but it had already synced batch ${known.batch}`,
+        `its log had ${info.writeBatchCount} write batches at startup, but it had already synced batch ${known.batch}`,
       )
     if (context.matchIndex > info.lastIndex)
       return staleCopyRejection(
@@ -203,11 +203,11 @@ export class IncarnationRegistry {
     if (context.otherProcessWithSameId === null) return null
     if (!context.otherProcessWithSameId.alive)
       return {
-        code: 'held',
+        code: 'possible duplicate',
         message: `another incarnation of ${label} was connected a moment ago; checking whether it is still running`,
       }
     return {
-      code: 'doubled',
+      code: 'duplicate',
       message: duplicateProcessMessage(label),
       final: context.isLeader || context.hasSameIdAsLeader,
     }
@@ -216,7 +216,12 @@ export class IncarnationRegistry {
   private acceptAsCurrentIncarnation(id: number, info: IncarnationInfo): void {
     const known = this.currentIncarnationByMemberId.get(id)
     if (known?.nonce === info.nonce) return
-    this.storeIncarnationRecord({ id, nonce: info.nonce, incarnation: info.incarnation, batch: info.began })
+    this.storeIncarnationRecord({
+      id,
+      nonce: info.nonce,
+      incarnation: info.incarnation,
+      batch: info.writeBatchCount,
+    })
     this.saveUrgency = 'now'
   }
 
@@ -315,13 +320,12 @@ export class IncarnationRegistry {
   }
 
   /**
-   * Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON. The key `verdict` holds
-   * the reason for a permanent rejection.
+   * Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON.
    */
   encode(): Uint8Array {
     const stored = {
       v: 1,
-      verdict: this.permanentRejectionReason,
+      permanentRejectionReason: this.permanentRejectionReason,
       known: [...this.currentIncarnationByMemberId.values()],
     }
     const text = Buffer.from(JSON.stringify(stored))
@@ -339,10 +343,10 @@ export class IncarnationRegistry {
 export const rejectionIfRunningFromCopy = (
   registry: IncarnationRegistry,
   replica: Pick<Replica, 'isLeader' | 'status' | 'progress'>,
-  hello: Pick<Hello, 'from' | 'name' | 'life'>,
+  hello: Pick<Hello, 'from' | 'name' | 'incarnationInfo'>,
   otherProcessWithSameId: ConnectingMemberContext['otherProcessWithSameId'],
 ): Rejection | null => {
-  const { from, name, life: info = null } = hello
+  const { from, name, incarnationInfo: info = null } = hello
   const acked = replica.status.role === 'leader' && info !== null ? replica.progress() : []
   const matchIndex = acked.find((p) => p.id === from)?.match ?? 0
   return registry.checkConnectingMember(from, info, {
@@ -365,7 +369,8 @@ const decodeRegistry = (
   const value = JSON.parse(text.toString()) as Record<string, unknown>
   return {
     known: parseIncarnations(value.known),
-    permanentRejectionReason: typeof value.verdict === 'string' ? value.verdict : '',
+    permanentRejectionReason:
+      typeof value.permanentRejectionReason === 'string' ? value.permanentRejectionReason : '',
   }
 }
 

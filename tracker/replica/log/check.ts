@@ -1,5 +1,5 @@
 // Verifies the whole log when it is opened, without writing. Cross-checks the metadata record, the checkpoint
-// of the last synced write (the file `mark`), the entries' CRC chain and the snapshot, and throws LogDamaged
+// of the last synced write (the file `checkpoint`), the entries' CRC chain and the snapshot, and throws LogDamaged
 // on any inconsistency. Also encodes the snapshot record.
 
 import { crc32 } from 'node:zlib'
@@ -56,7 +56,7 @@ export const verifyAndLoadLog = async (
   const markBytes = disk.readCheckpointFile()
   const syncCheckpoint = markBytes === null ? null : decodeSyncCheckpoint(markBytes)
   if (markBytes !== null && syncCheckpoint === null && markBytes.some((b) => b !== 0))
-    throw damaged('both slots of the sync checkpoint (mark) file are unreadable', 'mark file')
+    throw damaged('both slots of the sync checkpoint file are unreadable', 'checkpoint file')
   const metaBytes = readStoredValue(store, metadataRecordKey(group), damaged)
   if (metaBytes === undefined) {
     const left = await checkEntries(store, group, EMPTY_META, damaged, true)
@@ -75,7 +75,7 @@ export const verifyAndLoadLog = async (
   if (meta === null) throw damaged('the metadata record is corrupt', 'metadata record')
   if (isNew) throw damaged('the directory contains records but no FORMAT file')
   if (syncCheckpoint === null && !isInitialMeta(meta))
-    throw damaged('the sync checkpoint (mark) file is missing', 'mark file')
+    throw damaged('the sync checkpoint file is missing', 'checkpoint file')
   if (syncCheckpoint !== null) checkAgainstSyncCheckpoint(meta, syncCheckpoint, damaged)
   if (meta.lastEntryPosition.index < meta.hardState.commit)
     throw damaged(
@@ -129,25 +129,29 @@ const readStoredValue = (
 
 const checkAgainstSyncCheckpoint = (
   meta: LogMetadata,
-  mark: SyncCheckpoint,
+  checkpoint: SyncCheckpoint,
   damaged: DamageErrorFactory,
 ): void => {
-  if (meta.writeBatchNumber < mark.writeBatchNumber)
+  if (meta.writeBatchNumber < checkpoint.writeBatchNumber)
     throw damaged(
-      `the store ends at write batch ${meta.writeBatchNumber}, but batch ${mark.writeBatchNumber} had already been synced`,
+      `the store ends at write batch ${meta.writeBatchNumber}, but batch ${checkpoint.writeBatchNumber} had already been synced`,
       'newest batches',
     )
   const same =
-    meta.lastEntryPosition.index === mark.lastIndex && meta.lastEntryPosition.crc === mark.lastEntryCrc
+    meta.lastEntryPosition.index === checkpoint.lastIndex &&
+    meta.lastEntryPosition.crc === checkpoint.lastEntryCrc
   const { term, vote, commit } = meta.hardState
-  if (meta.writeBatchNumber === mark.writeBatchNumber && !(same && term === mark.term && vote === mark.vote))
+  if (
+    meta.writeBatchNumber === checkpoint.writeBatchNumber &&
+    !(same && term === checkpoint.term && vote === checkpoint.vote)
+  )
     throw damaged(
       `write batch ${meta.writeBatchNumber} differs from the batch that was synced`,
       'newest batch',
     )
-  if (term < mark.term || commit < mark.commitIndex)
+  if (term < checkpoint.term || commit < checkpoint.commitIndex)
     throw damaged(
-      `the hard state (term ${term}, commit index ${commit}) is older than the synced one (term ${mark.term}, commit index ${mark.commitIndex})`,
+      `the hard state (term ${term}, commit index ${commit}) is older than the synced one (term ${checkpoint.term}, commit index ${checkpoint.commitIndex})`,
       'hard state',
     )
 }

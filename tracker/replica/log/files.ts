@@ -3,7 +3,7 @@
 //
 //   FORMAT        format version and store name; written once, before everything else
 //   owner         pid, host and start time of the process that uses the log; the lock is in store/
-//   mark          checkpoint of the last synced write: two 64-byte slots, overwritten in place
+//   checkpoint    checkpoint of the last synced write: two 64-byte slots, overwritten in place
 //   store/        the key-value store
 //   snapshots/    snapshot files, with the suffix `.part` while incomplete
 
@@ -90,7 +90,7 @@ class FileDisk implements LogDisk {
     if (this.checkpointFileFd >= 0) closeSync(this.checkpointFileFd)
     this.checkpointFileFd = -1
     try {
-      this.checkpointFileFd = openSync(join(this.location, 'mark'), 'r+')
+      this.checkpointFileFd = openSync(join(this.location, 'checkpoint'), 'r+')
     } catch (error) {
       return nullIfFileNotFound(error)
     }
@@ -100,7 +100,7 @@ class FileDisk implements LogDisk {
 
   writeCheckpointSlot(slot: number, bytes: Uint8Array): void {
     if (this.checkpointFileFd < 0) {
-      this.checkpointFileFd = openSync(join(this.location, 'mark'), 'w+')
+      this.checkpointFileFd = openSync(join(this.location, 'checkpoint'), 'w+')
       writeSync(
         this.checkpointFileFd,
         Buffer.alloc(2 * CHECKPOINT_SLOT_BYTES),
@@ -113,7 +113,7 @@ class FileDisk implements LogDisk {
   }
 
   syncCheckpointFile(): Promise<void> {
-    return syncFile(join(this.location, 'mark'))
+    return syncFile(join(this.location, 'checkpoint'))
   }
 
   async createSnapshotFile(name: string): Promise<SnapshotFileWriter> {
@@ -161,7 +161,7 @@ class FileDisk implements LogDisk {
   }
 
   async deleteAllData(): Promise<void> {
-    for (const name of ['store', 'snapshots', 'mark', 'owner', 'FORMAT'])
+    for (const name of ['store', 'snapshots', 'checkpoint', 'owner', 'FORMAT'])
       await rm(join(this.location, name), { recursive: true, force: true })
   }
 }

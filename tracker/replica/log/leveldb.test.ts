@@ -87,7 +87,7 @@ test('a partly written last batch is discarded if it was not synced, and reporte
     for (let size = walBytes; size <= whole; size += Math.max(1, Math.floor((whole - walBytes) / 12))) {
       // Use the checkpoint file from before the last batch, as if that batch's sync had not returned.
       await cp(join(dir, 'after'), at, { recursive: true })
-      await cp(join(dir, 'before', 'mark'), join(at, 'mark'))
+      await cp(join(dir, 'before', 'checkpoint'), join(at, 'checkpoint'))
       await truncate(join(at, wal), size)
       const log = await openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS)
       assert.deepEqual(describeLog(log), log.lastIndex === 64 ? after : before)
@@ -170,7 +170,7 @@ test('a directory with another format is rejected', () =>
 
 test('a directory written with lmdb is left unchanged, and the error says how to migrate', () =>
   withTempDir(async (dir) => {
-    const files = { FORMAT: `${LOG_FORMAT_NAME} lmdb\n`, owner: 'process 1\n', mark: 'mark' }
+    const files = { FORMAT: `${LOG_FORMAT_NAME} lmdb\n`, owner: 'process 1\n', checkpoint: 'checkpoint' }
     for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
     await assert.rejects(openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS), {
       name: 'LogFormatUnsupported',

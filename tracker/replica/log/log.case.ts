@@ -436,7 +436,7 @@ const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): v
     },
   )
 
-  withLocation('reports a missing checkpoint (mark) file as corruption', async (at) => {
+  withLocation('reports a missing checkpoint file as corruption', async (at) => {
     const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 2, 1))
     await log.close()

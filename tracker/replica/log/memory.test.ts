@@ -67,7 +67,7 @@ test('the reappearance of an overwritten entry is detected', async () => {
   }
 })
 
-test('a checkpoint (mark) file that lags behind the log is not reported as corruption', async () => {
+test('a checkpoint file that lags behind the log is not reported as corruption', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
   await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
@@ -185,7 +185,7 @@ test('a log without per-batch fsync detects a machine crash', async () => {
   assert.equal(log.mayHaveLostUnsyncedWrites, true)
 })
 
-test('the log still opens after repeated crashes before its checkpoint (mark) file is first synced', async () => {
+test('the log still opens after repeated crashes before its checkpoint file is first synced', async () => {
   let disk = memoryDisk()
   for (let attempt = 0; attempt < 3; attempt++) {
     const syncing = Promise.withResolvers<void>()
@@ -200,5 +200,5 @@ test('the log still opens after repeated crashes before its checkpoint (mark) fi
   })
   disk = disk.crashAndReboot()
   disk.readCheckpointFile = () => null
-  await assert.rejects(openLog(disk, DEFAULT_LOG_OPTIONS), /the sync checkpoint \(mark\) file is missing/)
+  await assert.rejects(openLog(disk, DEFAULT_LOG_OPTIONS), /the sync checkpoint file is missing/)
 })

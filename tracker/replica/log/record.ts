@@ -201,7 +201,7 @@ export const decodeSyncCheckpoint = (bytes: Uint8Array): SyncCheckpoint | null =
     const b = asBuffer(bytes).subarray(at, at + CHECKPOINT_BYTES)
     if (b.readUInt16LE(0) !== CHECKPOINT_MAGIC) continue
     if (crc32(b.subarray(0, CHECKPOINT_BYTES - 4)) !== b.readUInt32LE(CHECKPOINT_BYTES - 4)) continue
-    const mark: SyncCheckpoint = {
+    const checkpoint: SyncCheckpoint = {
       checkpointSequenceNumber: readUint64(b, 52),
       writeBatchNumber: readUint64(b, 8),
       lastIndex: readUint64(b, 16),
@@ -213,7 +213,8 @@ export const decodeSyncCheckpoint = (bytes: Uint8Array): SyncCheckpoint | null =
       cleanShutdown: (b.readUInt16LE(2) & 2) !== 0,
       machineBootId: b.readUInt32LE(4),
     }
-    if (best === null || mark.checkpointSequenceNumber > best.checkpointSequenceNumber) best = mark
+    if (best === null || checkpoint.checkpointSequenceNumber > best.checkpointSequenceNumber)
+      best = checkpoint
   }
   return best
 }

@@ -6,12 +6,12 @@
 // - Each entry includes its predecessor's CRC, and the meta record, rewritten by every batch, holds the CRCs
 //   at both ends of the log. This detects gaps, altered entries and a missing tail.
 // - The meta record has its own CRC and a batch number.
-// - The mark is a separate file, overwritten without fsync after each sync returns. It may lag behind the log
-//   but is never ahead, so a log that ends before its mark has lost synced data. This detects the loss of the
+// - The checkpoint is a separate file, overwritten without fsync after each sync returns. It may lag behind the log
+//   but is never ahead, so a log that ends before its checkpoint has lost synced data. This detects the loss of the
 //   newest batches, which leaves no gap.
 //
-// The mark is synced once per second. Corruption of the last second's batches therefore goes undetected only
-// if the machine also loses power. Killing the process does not lose the mark.
+// The checkpoint is synced once per second. Corruption of the last second's batches therefore goes undetected only
+// if the machine also loses power. Killing the process does not lose the checkpoint.
 
 import { crc32 } from 'node:zlib'
 import type { Entry, HardState } from '@skep/raft'
@@ -128,11 +128,11 @@ class Log implements LogStore {
     this.encodedMemberStarts = found.encodedMemberStarts
     this.writeBatchCountAtOpen = found.meta.writeBatchNumber
     this.lastSyncedWriteBatch = found.syncCheckpoint?.writeBatchNumber ?? 0
-    const mark = found.syncCheckpoint
+    const checkpoint = found.syncCheckpoint
     this.mayHaveLostUnsyncedWrites =
-      mark?.allowUnsyncedWrites === true &&
-      !mark.cleanShutdown &&
-      (mark.machineBootId !== this.machineBootId || this.machineBootId === 0)
+      checkpoint?.allowUnsyncedWrites === true &&
+      !checkpoint.cleanShutdown &&
+      (checkpoint.machineBootId !== this.machineBootId || this.machineBootId === 0)
   }
 
   /**
@@ -468,7 +468,7 @@ class Log implements LogStore {
   private writeSyncCheckpoint(cleanShutdown: boolean): void {
     const m = this.meta
     this.checkpointSequenceNumber++
-    const mark = encodeSyncCheckpoint({
+    const checkpoint = encodeSyncCheckpoint({
       checkpointSequenceNumber: this.checkpointSequenceNumber,
       writeBatchNumber: m.writeBatchNumber,
       lastIndex: m.lastEntryPosition.index,
@@ -480,7 +480,7 @@ class Log implements LogStore {
       cleanShutdown,
       machineBootId: this.machineBootId,
     })
-    this.disk.writeCheckpointSlot(this.checkpointSequenceNumber & 1, mark)
+    this.disk.writeCheckpointSlot(this.checkpointSequenceNumber & 1, checkpoint)
     this.lastSyncedWriteBatch = m.writeBatchNumber
   }
 }

@@ -34,7 +34,7 @@ const describeUpgrade = (
   return targetVersion > 0 ? `to ${targetVersion}` : pendingReason
 }
 
-test('the cluster version is raised only if every member was heard recently, supports it and agrees', () => {
+test('the cluster version is raised only if every member was heard recently, supports it and agreedUpgradeVersion', () => {
   assert.equal(describeUpgrade(1, OWN_VERSIONS, {}, {}), 'to 2')
   assert.equal(describeUpgrade(1, OWN_VERSIONS), 'to 2', 'a single replica')
   assert.equal(describeUpgrade(1, OWN_VERSIONS, { msSinceContact: null }, {}), 'no contact with r1')
@@ -75,7 +75,7 @@ test('the cluster version is not raised twice, before bootstrap, or above what t
 })
 
 test('a member that does not support the cluster version is rejected with an explanation', () => {
-  const hello = { from: 5, name: 'r5', level: 1 }
+  const hello = { from: 5, name: 'r5', maxClusterVersion: 1 }
   const peers = new MemberContacts()
   assert.equal(recordVersionAndRejectIfOld(peers, 1, hello), null)
   assert.match(

@@ -66,19 +66,19 @@ export const nextVersionUpgrade = (
 export const recordVersionAndRejectIfOld = (
   peers: { setMaxClusterVersion(id: number, clusterVersion: number): void },
   clusterVersion: number,
-  hello: Pick<Hello, 'from' | 'name' | 'level'>,
+  hello: Pick<Hello, 'from' | 'name' | 'maxClusterVersion'>,
 ): Rejection | null => {
-  peers.setMaxClusterVersion(hello.from, hello.level)
+  peers.setMaxClusterVersion(hello.from, hello.maxClusterVersion)
   return rejectionIfVersionTooOld(clusterVersion, hello)
 }
 
 const rejectionIfVersionTooOld = (
   clusterVersion: number,
-  hello: Pick<Hello, 'from' | 'name' | 'level'>,
+  hello: Pick<Hello, 'from' | 'name' | 'maxClusterVersion'>,
 ): Rejection | null =>
-  hello.level >= clusterVersion
+  hello.maxClusterVersion >= clusterVersion
     ? null
-    : { code: 'too old', message: versionTooOldMessage(clusterVersion, hello.name, hello.level) }
+    : { code: 'too old', message: versionTooOldMessage(clusterVersion, hello.name, hello.maxClusterVersion) }
 
 export const versionTooOldMessage = (clusterVersion: number, name: string, supported: number): string =>
   `the cluster version is ${clusterVersion}, but "${name}" supports cluster versions up to ${supported}: ` +

@@ -124,8 +124,8 @@ export class MembershipController {
     return encodeMembershipResponse(
       query === null
         ? {
-            is: 'refused',
-            sentence: 'the membership request is malformed or from an unsupported version',
+            kind: 'rejected',
+            message: 'the membership request is malformed or from an unsupported version',
             final: true,
           }
         : await this.respondToQuery(query),
@@ -133,33 +133,33 @@ export class MembershipController {
   }
 
   private async respondToQuery(query: MembershipQuery): Promise<MembershipResponse> {
-    const { clusterId, memberId: id, name, birth } = this.options.identity
-    if (query.ask === 'who' || query.ask === 'pledge') return { is: 'member', name, clusterId, id }
+    const { clusterId, memberId: id, name, bootstrapRecord } = this.options.identity
+    if (query.kind === 'state' || query.kind === 'propose') return { kind: 'member', name, clusterId, id }
     if (query.clusterId !== clusterId)
-      return { is: 'refused', sentence: `"${name}" belongs to cluster ${clusterId}`, final: true }
+      return { kind: 'rejected', message: `"${name}" belongs to cluster ${clusterId}`, final: true }
     const { members } = this.options.clusterView().directory
-    if (query.ask === 'record') return { is: 'record', clusterId, birth, members }
-    if (query.ask === 'join' && (query.level ?? 1) < this.options.clusterVersion())
+    if (query.kind === 'get record') return { kind: 'record', clusterId, bootstrapRecord, members }
+    if (query.kind === 'join' && query.maxClusterVersion < this.options.clusterVersion())
       return {
-        is: 'refused',
-        sentence: versionTooOldMessage(this.options.clusterVersion(), query.name, query.level ?? 1),
+        kind: 'rejected',
+        message: versionTooOldMessage(this.options.clusterVersion(), query.name, query.maxClusterVersion),
         final: true,
       }
     const request: MembershipRequest =
-      query.ask === 'join' ? { kind: 'add', ...query } : { kind: 'remove', target: String(query.id) }
-    if (query.ask === 'leave' && !members.some((m) => m.id === query.id))
-      return { is: 'done', sentence: 'no longer a member', members }
+      query.kind === 'join' ? { ...query, kind: 'add' } : { kind: 'remove', target: String(query.id) }
+    if (query.kind === 'leave' && !members.some((m) => m.id === query.id))
+      return { kind: 'done', message: 'no longer a member', members }
     const done = await this.handleRequest(request)
     const view = this.options.clusterView()
     const stillMember = view.directory.members.some((m) => m.id === query.id)
     // A leaving member must stay until the joint configuration ends, because its vote may be needed.
-    if (done.ok && query.ask === 'leave' && stillMember) return { is: 'later', sentence: done.message }
-    if (done.ok) return { is: 'done', sentence: done.message, members: view.directory.members }
-    if (!done.retryable) return { is: 'refused', sentence: done.message, final: done.final }
+    if (done.ok && query.kind === 'leave' && stillMember) return { kind: 'retry', message: done.message }
+    if (done.ok) return { kind: 'done', message: done.message, members: view.directory.members }
+    if (!done.retryable) return { kind: 'rejected', message: done.message, final: done.final }
     const leader = view.directory.members.find((m) => m.id === view.leaderId)
     if (view.isLeader || leader === undefined || leader.address === '')
-      return { is: 'later', sentence: done.message }
-    return { is: 'elsewhere', name: leader.name, address: leader.address, sentence: done.message }
+      return { kind: 'retry', message: done.message }
+    return { kind: 'redirect', name: leader.name, address: leader.address, message: done.message }
   }
 }
 

@@ -28,7 +28,7 @@ export const identityOf = (id: number, name: string, members: Identity['initialM
   memberId: id,
   name,
   initialMembers: members,
-  birth: {},
+  bootstrapRecord: {},
 })
 
 type NodeStateMachines = {

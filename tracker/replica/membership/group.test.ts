@@ -219,7 +219,7 @@ test('a leaving follower is told that it has left only after the joint configura
     sendQuery: async (_address, query) => {
       const response = decodeMembershipResponse(await leader.controller.handleQuery(query))!
       const still = leader.membersMachine.directory.members.some((m) => m.id === leaver.id)
-      result.push(`${response.is}${still ? ' while still a member' : ''}`)
+      result.push(`${response.kind}${still ? ' while still a member' : ''}`)
       return encodeMembershipResponse(response)
     },
     now: () => g.nowMs,

@@ -26,7 +26,7 @@ export type LeaveOptions = {
  */
 export const leaveCluster = async (o: LeaveOptions): Promise<string> => {
   const { clusterId, memberId: id } = o.identity
-  const query = encodeMembershipQuery({ ask: 'leave', clusterId, id })
+  const query = encodeMembershipQuery({ kind: 'leave', clusterId, id })
   let reason = 'no leader is responding'
   for (;;) {
     const view = o.clusterView()
@@ -41,9 +41,9 @@ export const leaveCluster = async (o: LeaveOptions): Promise<string> => {
       const address = members.find((m) => m.id === view.leaderId)?.address ?? ''
       const response =
         address === '' ? null : await o.sendQuery(address, query).then(decodeMembershipResponse, () => null)
-      if (response?.is === 'done') return ''
-      if (response?.is === 'refused') return response.sentence
-      if (response !== null && 'sentence' in response) reason = response.sentence
+      if (response?.kind === 'done') return ''
+      if (response?.kind === 'rejected') return response.message
+      if (response !== null && 'message' in response) reason = response.message
     }
     if (o.now() >= o.deadlineMs) return `timed out leaving the cluster: ${reason}`
     await o.pause(RETRY_INTERVAL_MS)

@@ -150,7 +150,7 @@ test('a restored backup starts a new cluster with the same peers, a new ID and n
     term: 1,
     hasCredentials: false,
     bytes: log.snapshot!.bytes,
-    birth: JSON.parse(JSON.stringify(BOOTSTRAP_WITHOUT_KEY)),
+    bootstrapRecord: JSON.parse(JSON.stringify(BOOTSTRAP_WITHOUT_KEY)),
   })
   const taken = await restoreIntoNewLog(file)
   const identity = decodeIdentity(taken.encodedIdentity!, 2)
@@ -216,8 +216,8 @@ test('a restore detects bit flips, truncation and trailing bytes before it write
 
 test('a backup file with a newer format version is rejected with both version numbers', async () => {
   const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
-  file.writeUInt32LE(2, 8)
-  await assert.rejects(verifyBackupFile(splitIntoPieces(file)), /version 2, but this release reads version 1/)
+  file.writeUInt32LE(3, 8)
+  await assert.rejects(verifyBackupFile(splitIntoPieces(file)), /version 3, but this release reads version 2/)
 })
 
 test('restoring into an initialized data directory is rejected', async () => {
@@ -252,7 +252,7 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
     name: 'r0',
     initialMembers: [],
     neverCreatesCluster: false,
-    level: 1,
+    maxClusterVersion: 1,
     probeResults: new Map(),
   })
   assert.equal(step.kind, 'fail')

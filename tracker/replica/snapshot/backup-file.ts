@@ -2,7 +2,7 @@
 // cluster from one. The file contains the table, but no membership, and no secrets except credentials on
 // request. A restore verifies the whole file's checksum first and never overwrites an existing cluster.
 //
-// Format, little-endian: "SKEPSNAP", u32 version (1), u32 header length, JSON header, chunks (u32 length,
+// Format, little-endian: "SKEPSNAP", u32 version (2), u32 header length, JSON header, chunks (u32 length,
 // bytes), a u32 0, and the SHA-256 of everything before it.
 
 import { createHash } from 'node:crypto'
@@ -16,7 +16,9 @@ import { MAX_SNAPSHOT_CHUNK_BYTES } from '../log/snapshot.ts'
 import { encodeIdentity, type Identity } from '../membership/bootstrap/decide.ts'
 
 const BACKUP_FILE_MAGIC = Buffer.from('SKEPSNAP')
-const BACKUP_FORMAT_VERSION = 1
+const BACKUP_FORMAT_VERSION = 2
+/** The format of release 0.5.0. It differs only in key names, and a restore rehashes its table anyway. */
+const RELEASE_0_5_FORMAT_VERSION = 1
 const SHA256_DIGEST_BYTES = 32
 const MAX_HEADER_BYTES = 1024 * 1024
 const FSYNC_INTERVAL_BYTES = 4 * 1024 * 1024
@@ -29,7 +31,7 @@ export type BackupHeader = {
   /** Approximate total size of the chunks, for progress reporting. */
   readonly bytes: number
   /** The state machine's bootstrap record without its keys. A new cluster needs it to load the table. */
-  readonly birth: unknown
+  readonly bootstrapRecord: unknown
   /** True if the file has the signing keys and the hashes of tokens and imported passkeys. */
   readonly hasCredentials: boolean
 }
@@ -41,8 +43,8 @@ export const NO_CREDENTIALS_WARNING =
 
 export class BackupDamaged extends Error {
   override readonly name = 'BackupDamaged'
-  constructor(what: string) {
-    super(`invalid backup file: ${what}. Nothing was changed; use another copy of the file.`)
+  constructor(what: string, advice = 'use another copy of the file') {
+    super(`invalid backup file: ${what}. Nothing was changed; ${advice}.`)
   }
 }
 
@@ -60,7 +62,7 @@ export async function* encodeBackup(
 ): AsyncGenerator<Uint8Array> {
   const { index, term, bytes } = record
   yield* encodeBackupWithChecksum(
-    { clusterId, index, term, bytes, birth: bootstrapRecord, hasCredentials },
+    { clusterId, index, term, bytes, bootstrapRecord, hasCredentials },
     snapshotChunksWithoutSecrets(log, record, strip),
   )
 }
@@ -169,7 +171,7 @@ async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<
   if (!head.subarray(0, BACKUP_FILE_MAGIC.length).equals(BACKUP_FILE_MAGIC))
     throw new BackupDamaged('the file does not start with the backup signature')
   const version = head.readUInt32LE(BACKUP_FILE_MAGIC.length)
-  if (version !== BACKUP_FORMAT_VERSION)
+  if (version !== BACKUP_FORMAT_VERSION && version !== RELEASE_0_5_FORMAT_VERSION)
     throw new BackupDamaged(
       `the file has format version ${version}, but this release reads version ${BACKUP_FORMAT_VERSION}`,
     )
@@ -178,7 +180,7 @@ async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<
     throw new BackupDamaged(
       `the header length of ${length} bytes exceeds the maximum of ${MAX_HEADER_BYTES} bytes`,
     )
-  const header = parseHeader(await takeHashed(length, 'its header'))
+  const header = parseHeader(await takeHashed(length, 'its header'), version)
   yield header
   for (let chunk = 0; ; chunk++) {
     const bytes = (await takeHashed(4, `chunk ${chunk}`)).readUInt32LE()
@@ -193,30 +195,33 @@ async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<
     throw new BackupDamaged('the file has extra data after its checksum')
 }
 
-const parseHeader = (bytes: Buffer): BackupHeader => {
+const parseHeader = (bytes: Buffer, version: number): BackupHeader => {
+  let header: BackupHeader
   try {
-    const {
-      clusterId,
-      index,
-      term,
-      bytes: size,
-      birth: bootstrapRecord,
-      hasCredentials,
-    } = JSON.parse(bytes.toString()) as BackupHeader
-    const numbers = [index, term, size].every((n) => Number.isSafeInteger(n) && n >= 0)
-    if (typeof clusterId === 'string' && numbers && index > 0)
-      return {
-        clusterId,
-        index,
-        term,
-        bytes: size,
-        birth: bootstrapRecord,
-        hasCredentials: hasCredentials === true,
-      }
+    const stored = JSON.parse(bytes.toString())
+    header = version === RELEASE_0_5_FORMAT_VERSION ? convertOldHeader(stored) : { ...stored }
   } catch {
-    // Invalid JSON is reported as a malformed header below.
+    throw new BackupDamaged('the header is malformed')
   }
-  throw new BackupDamaged('the header is malformed')
+  const { clusterId, index, term } = header
+  const hasNumbers = [index, term, header.bytes].every((n) => Number.isSafeInteger(n) && n >= 0)
+  if (typeof clusterId !== 'string' || !hasNumbers || index === 0)
+    throw new BackupDamaged('the header is malformed')
+  if (typeof header.hasCredentials !== 'boolean')
+    throw new BackupDamaged(
+      'the file is from a release before 0.5.0',
+      'restore it with Skep 0.5.0, and save a new backup there',
+    )
+  return header
+}
+
+/** Converts the header of a backup from release 0.5.0. */
+const convertOldHeader = ({
+  birth,
+  ...header
+}: BackupHeader & { birth: Record<string, unknown> }): BackupHeader => {
+  const { level, hashSeed: _hashSeed, ...record } = birth
+  return { ...header, bootstrapRecord: { ...record, clusterVersion: level } }
 }
 
 export type RestoreOptions = {
@@ -258,7 +263,7 @@ export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
     memberId,
     name,
     initialMembers: [{ name, id: memberId, ...(address === '' ? {} : { address }) }],
-    birth: o.convertBootstrapRecord(header.birth),
+    bootstrapRecord: o.convertBootstrapRecord(header.bootstrapRecord),
   }
   await log.setIdentity(encodeIdentity({ ...identity, phase: 'restoring' }))
   const confState = {
@@ -306,7 +311,7 @@ export async function* rewriteBackup(
 ): AsyncGenerator<Uint8Array> {
   const { header, chunks } = await openBackup(pieces)
   yield* encodeBackupWithChecksum(
-    { ...header, birth: convertBootstrapRecord(header.birth) },
+    { ...header, bootstrapRecord: convertBootstrapRecord(header.bootstrapRecord) },
     convertChunks(chunks),
   )
 }

@@ -46,7 +46,7 @@ export class BackupStreams {
     await replica.snapshots.takeSnapshot(replica.appliedIndex, replica.confState)
     const record = log.snapshot
     if (record === null || record.chunks === 0) throw new Error('there is no data to back up yet')
-    const { idKey: _idKey, hashKey: _hashKey, ...open } = identity.birth as BootstrapRecord
+    const { idKey: _idKey, hashKey: _hashKey, ...open } = identity.bootstrapRecord as BootstrapRecord
     const unpinSnapshot = replica.snapshots.pinAgainstCompaction(record.index)
     const fileChunks = coalesceChunks(
       encodeBackup(

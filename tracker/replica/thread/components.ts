@@ -277,7 +277,7 @@ const createChangeFeed = (
     timeMs: () => swarm.timeMs,
     lastAppliedBatchOf: (from) => swarm.lastBatch(from),
     unappliedBootstrapEntry: () =>
-      isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
+      isBootstrapped() ? null : bootstrapEntry(identity.bootstrapRecord as BootstrapRecord),
   })
 
 /**
@@ -289,7 +289,12 @@ const createIncarnationRegistry = (
   incarnation: number,
 ): IncarnationRegistry => {
   const nonce = randomBytes(8).toString('hex')
-  const incarnationInfo = { nonce, incarnation, began: log.writeBatchCountAtOpen, lastIndex: log.lastIndex }
+  const incarnationInfo = {
+    nonce,
+    incarnation,
+    writeBatchCount: log.writeBatchCountAtOpen,
+    lastIndex: log.lastIndex,
+  }
   return new IncarnationRegistry(identity.memberId, incarnationInfo, log.encodedMemberStarts)
 }
 
@@ -308,10 +313,10 @@ const createMemberStatusReports = (
       applied: member().replica.appliedIndex,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
       control: options.controlAddress ?? '',
-      agrees: agreedUpgradeClusterVersion(options),
+      agreedUpgradeVersion: agreedUpgradeClusterVersion(options),
       number: options.id ?? 0,
-      met: (network?.changedMemberAddresses() ?? []).slice(0, MAX_ADDRESSES_PER_REPORT),
-      lives: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
+      observedAddresses: (network?.changedMemberAddresses() ?? []).slice(0, MAX_ADDRESSES_PER_REPORT),
+      incarnations: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
     }),
   })
 
@@ -396,7 +401,7 @@ function routeNetworkEventsToMember(parts: ReplicaComponents, network: Network):
     onFrame: (frame) => {
       if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
       const report = statusReports.storeReportFromFrame(frame)
-      if (report !== null) applyReportedMemberStarts(parts, network, frame, report.lives)
+      if (report !== null) applyReportedMemberStarts(parts, network, frame, report.incarnations)
       member.receiveFrame(frame, monotonicMs())
     },
     onReadFinished: () => mainLoopCallbacks.runAndWakeLoop(() => mainLoopCallbacks.onFramesReceived()),
@@ -416,7 +421,7 @@ function routeNetworkEventsToMember(parts: ReplicaComponents, network: Network):
     onRejectedByMember: (_id, rejection) => {
       if (rejection.code === 'removed member')
         mainLoopCallbacks.onRemovedFromCluster(REMOVED_FROM_CLUSTER_MESSAGE)
-      if (rejection.code === 'older life' || rejection.code === 'doubled')
+      if (rejection.code === 'stale copy' || rejection.code === 'duplicate')
         mainLoopCallbacks.onRejectedAsCopy(rejection.message)
       if (rejection.final === true)
         mainLoopCallbacks.runAndWakeLoop(() => member.stopAsDuplicateOrStale(rejection.message))

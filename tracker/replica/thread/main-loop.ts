@@ -18,7 +18,7 @@ import { Sleeper } from './sleeper.ts'
 import type { MainLoopState } from './status.ts'
 
 /**
- * Interval between syncs of the log's checkpoint (mark) file and, with `--fsync interval`, of the log itself.
+ * Interval between syncs of the log's checkpoint file and, with `--fsync interval`, of the log itself.
  */
 const LOG_FLUSH_INTERVAL_MS = 1000
 /** Interval between checks for changes that were not committed in time. */

@@ -138,13 +138,13 @@ const nextClusterVersionUpgrade = (
     return {
       id,
       maxSupportedVersion: peers.maxClusterVersionOf(id),
-      agreedUpgradeVersion: statusReports.reportOf(id)?.agrees ?? 0,
+      agreedUpgradeVersion: statusReports.reportOf(id)?.agreedUpgradeVersion ?? 0,
       msSinceContact,
     }
   })
   const own = {
     maxSupportedVersion: MAX_CLUSTER_VERSION,
-    agreedUpgradeVersion: statusReports.reportOf(identity.memberId)?.agrees ?? 0,
+    agreedUpgradeVersion: statusReports.reportOf(identity.memberId)?.agreedUpgradeVersion ?? 0,
   }
   return nextVersionUpgrade(
     swarmTable.clusterVersion,

@@ -64,7 +64,7 @@ const main = async (): Promise<void> => {
   collectGarbageAfterStartup()
   throwIfStopped()
   const swarmTableBuffers = allocateTableBuffers(
-    (identity.birth as BootstrapRecord).limits,
+    (identity.bootstrapRecord as BootstrapRecord).limits,
     process.arch === 'x64',
   )
   const initialMemberDirectory = initialDirectory(identity)

@@ -212,7 +212,7 @@ const encodeTestHello = (change: Partial<Hello> = {}): Uint8Array =>
     to: 2,
     name: 'r1',
     channel: APPENDS_CHANNEL,
-    level: 1,
+    maxClusterVersion: 1,
     incarnation: 5,
     dial: 5,
     ...change,
@@ -281,14 +281,19 @@ test('a second process with the same member ID is rejected while the first answe
     async (_a, b) => {
       const { port } = b!.address
       b!.admissionHandler = (_hello, rival) =>
-        rival === null ? null : { code: rival.alive ? 'doubled' : 'held', message: 'two' }
-      const incarnationInfo = (nonce: string) => ({ nonce, incarnation: 5, began: 9, lastIndex: 3 })
+        rival === null ? null : { code: rival.alive ? 'duplicate' : 'possible duplicate', message: 'two' }
+      const incarnationInfo = (nonce: string) => ({ nonce, incarnation: 5, writeBatchCount: 9, lastIndex: 3 })
       const original = await openRawConnection(port)
-      original.send(HELLO_FRAME, 1, 2, encodeTestHello({ life: incarnationInfo('aa') }))
+      original.send(HELLO_FRAME, 1, 2, encodeTestHello({ incarnationInfo: incarnationInfo('aa') }))
       assert.equal(await original.nextFrameKind(), `${WELCOME_FRAME}`)
       const connectCopy = async (): Promise<string> => {
         const copy = await openRawConnection(port)
-        copy.send(HELLO_FRAME, 1, 2, encodeTestHello({ life: incarnationInfo('bb'), incarnation: 6 }))
+        copy.send(
+          HELLO_FRAME,
+          1,
+          2,
+          encodeTestHello({ incarnationInfo: incarnationInfo('bb'), incarnation: 6 }),
+        )
         return copy.nextFrameKind()
       }
       assert.equal(await connectCopy(), `${REJECTED_FRAME} held`)
@@ -299,7 +304,12 @@ test('a second process with the same member ID is rejected while the first answe
       assert.equal(await connectCopy(), `${REJECTED_FRAME} doubled`)
       // The original process's earlier pong does not count for a second copy, which must wait for a new ping.
       const another = await openRawConnection(port)
-      another.send(HELLO_FRAME, 1, 2, encodeTestHello({ life: incarnationInfo('cc'), incarnation: 6 }))
+      another.send(
+        HELLO_FRAME,
+        1,
+        2,
+        encodeTestHello({ incarnationInfo: incarnationInfo('cc'), incarnation: 6 }),
+      )
       assert.equal(await another.nextFrameKind(), `${REJECTED_FRAME} held`)
       // The original process's frames are still delivered. Once it disconnects, the duplicate is admitted.
       original.send(RAFT_MESSAGE_FRAME, 1, 2, raftMessageOf(MSG_APP, 2))

@@ -142,7 +142,7 @@ export class Acceptor {
 
   isProcessConnected(member: number, nonce: string): boolean {
     return [...this.acceptedConnections].some(
-      ({ acceptedHello }) => acceptedHello?.from === member && acceptedHello.life?.nonce === nonce,
+      ({ acceptedHello }) => acceptedHello?.from === member && acceptedHello.incarnationInfo?.nonce === nonce,
     )
   }
 
@@ -365,10 +365,10 @@ export class Acceptor {
     const rivals = this.rivalProcessConnectionsOf(hello).filter(
       (r) => nowMs - r.connection.lastReceivedAtMs <= this.options.deadAfterSilenceMs,
     )
-    const nonce = hello.life?.nonce ?? ''
+    const nonce = hello.incarnationInfo?.nonce ?? ''
     const alive = rivals.some((r) => r.duplicateNonceAtLastPong === nonce)
     const rejection = this.options.rejectionForHello(hello, rivals.length === 0 ? null : { alive })
-    if (rejection?.code === 'held')
+    if (rejection?.code === 'possible duplicate')
       for (const rival of rivals) {
         rival.duplicateNonceAtLastPing = nonce
         this.options.frameWriter.writeWithoutRaftState(rival.connection, PING_FRAME, hello.from)
@@ -378,7 +378,7 @@ export class Acceptor {
 
   /** Returns the connections of other processes that use the same member ID as `hello`. */
   private rivalProcessConnectionsOf(hello: Hello): AcceptedConnection[] {
-    if (hello.life === undefined) return []
+    if (hello.incarnationInfo === undefined) return []
     return [...this.acceptedConnections].filter(
       (a) => a.acceptedHello?.from === hello.from && !mayBeSameProcess(a.acceptedHello, hello),
     )
@@ -395,13 +395,15 @@ export class Acceptor {
  * matches any.
  */
 const mayBeSameProcess = (a: Hello, b: Hello): boolean =>
-  a.life === undefined || b.life === undefined || a.life.nonce === b.life.nonce
+  a.incarnationInfo === undefined ||
+  b.incarnationInfo === undefined ||
+  a.incarnationInfo.nonce === b.incarnationInfo.nonce
 
 /**
- * Codes of transient rejections, which are not recorded. 'held' means that the dialer must wait while this
+ * Codes of transient rejections, which are not recorded. 'possible duplicate' means that the dialer must wait while this
  * replica checks whether another process with the same member ID is still running.
  */
-const TRANSIENT_REJECTION_CODES: readonly string[] = ['superseded', 'held', 'no cluster yet']
+const TRANSIENT_REJECTION_CODES: readonly string[] = ['superseded', 'possible duplicate', 'no cluster yet']
 
 const describeHelloSender = (hello: Hello | null): string =>
   hello === null ? 'unknown client' : `"${hello.name}" (member ${hello.from})`

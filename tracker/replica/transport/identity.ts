@@ -3,9 +3,9 @@
 
 import type { LocalIdentity } from './frames/types.ts'
 
-export const IDENTITY_QUERY: Uint8Array = new TextEncoder().encode('{"ask":"who"}')
+export const IDENTITY_QUERY: Uint8Array = new TextEncoder().encode('{"kind":"identity"}')
 
 export const isIdentityQuery = (query: Uint8Array): boolean => Buffer.compare(query, IDENTITY_QUERY) === 0
 
 export const identityResponse = ({ clusterId, id, name, maxClusterVersion }: LocalIdentity): Uint8Array =>
-  new TextEncoder().encode(JSON.stringify({ clusterId, id, name, level: maxClusterVersion }))
+  new TextEncoder().encode(JSON.stringify({ clusterId, id, name, maxClusterVersion }))

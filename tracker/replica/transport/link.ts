@@ -72,10 +72,14 @@ export type LinkOptions = {
 }
 
 /**
- * Codes of transient rejections. 'held' means that the other replica is checking whether another process with
+ * Codes of transient rejections. 'possible duplicate' means that the other replica is checking whether another process with
  * this member ID is still running.
  */
-const TRANSIENT_REJECTION_CODES: readonly string[] = ['cut by a fault on request', 'no cluster yet', 'held']
+const TRANSIENT_REJECTION_CODES: readonly string[] = [
+  'injected fault',
+  'no cluster yet',
+  'possible duplicate',
+]
 
 export type LinkState = 'stopped' | 'dialing' | 'up' | 'refused'
 
@@ -366,10 +370,10 @@ export class Link {
       name,
       address,
       channel,
-      level: maxClusterVersion,
+      maxClusterVersion,
       incarnation,
       dial: ++frameWriter.dialCount,
-      ...(incarnationInfo === undefined ? {} : { life: incarnationInfo }),
+      ...(incarnationInfo === undefined ? {} : { incarnationInfo }),
       ...(frameWriter.certificatePort === 0 ? {} : { tlsPort: frameWriter.certificatePort }),
     })
     frameWriter.writeWithoutRaftState(connection, HELLO_FRAME, peer.id, hello)

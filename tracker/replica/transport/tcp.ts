@@ -86,7 +86,7 @@ export class TcpTransport implements ClusterTransport {
       rejectionForHello: (hello, rival) => {
         const cut = this.connectionsByMemberId.get(hello.from)?.injectedFault?.cut
         if (cut === 'in' || cut === 'both')
-          return { code: 'cut by a fault on request', message: 'blocked by an injected fault' }
+          return { code: 'injected fault', message: 'blocked by an injected fault' }
         const rejection = callbacks.rejectionForHello(hello, rival)
         if (rejection === null)
           this.connectionsByMemberId.get(hello.from)?.setPeerCertificatePort(hello.tlsPort ?? 0)

@@ -182,7 +182,7 @@ test(
     chmodSync(path, 0o755)
     const data = join(path, 'data')
     mkdirSync(join(data, 'replica'), { recursive: true })
-    const file = join(data, 'replica', 'mark')
+    const file = join(data, 'replica', 'checkpoint')
     writeFileSync(file, 'm')
     // As root, simulate files that root created for another user. Otherwise, remove our own write permission.
     const other = isRoot ? { uid: 65_534, gid: 65_534 } : {}

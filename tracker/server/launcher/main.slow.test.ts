@@ -129,7 +129,7 @@ test('with a corrupt Raft log, the tracker exits with code 74 and explains what 
   const { child, ended } = await startServingTracker(t, dataDir)
   child.kill('SIGTERM')
   await ended
-  rmSync(join(dataDir, 'replica', 'mark'))
+  rmSync(join(dataDir, 'replica', 'checkpoint'))
   rmSync(join(dataDir, 'replica', 'FORMAT'))
   const { code, out } = await runSkepToExit(['tracker', ...LOCAL_FLAGS, '--data-dir', dataDir])
   assert.equal(code, 74)

@@ -142,8 +142,8 @@ export class ShardController {
       const { topology, outgoing, purgeCursor, isRemoved } = routes.state()
       const move = nextOwnMove(node)
       if (isRemoved) return
-      if (outgoing !== null) await node.commit({ do: 'abort', attempt: outgoing.attempt })
-      else if (purgeCursor !== null) await node.commit({ do: 'purge' })
+      if (outgoing !== null) await node.commit({ action: 'abort', attempt: outgoing.attempt })
+      else if (purgeCursor !== null) await node.commit({ action: 'purge' })
       else if (findShard(topology, routes.localShard)?.phase === 'retiring')
         return await handOverAccounting(node)
       else if (move === null) return
@@ -160,7 +160,7 @@ export class ShardController {
   private async abortMigration(error: Error): Promise<never> {
     const { node } = this
     const { outgoing } = node.routes.state()
-    if (outgoing !== null) await node.commit({ do: 'abort', attempt: outgoing.attempt })
+    if (outgoing !== null) await node.commit({ action: 'abort', attempt: outgoing.attempt })
     if (error instanceof TargetFull) {
       const reason = `${error.message}; add a shard, or use shards with more --memory`
       await node.callLeader(CONFIG_SHARD, 'admin', { action: 'cancel', reason }).catch(() => {})

@@ -211,7 +211,7 @@ export class Coordinator {
           'full',
           `the routing table would exceed ${MAX_TOPOLOGY_BYTES} bytes; use fewer replicas or shorter addresses`,
         )
-      await node.commit({ do: 'merge', topology }, Int32Array.from(slotWords))
+      await node.commit({ action: 'merge', topology }, Int32Array.from(slotWords))
       if (JSON.stringify(node.routes.topology()) !== json)
         throw new Error('the routing table changed meanwhile; try again')
     }

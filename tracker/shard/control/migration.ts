@@ -52,7 +52,7 @@ export async function migrateSlots(node: ShardNode, move: SlotMove, requestRate:
   }
   const frozenAtMs = host.nowMs()
   await node.commit({
-    do: 'freeze',
+    action: 'freeze',
     migration: { ...move, ...serials, slots: move.slots.slice(0, count), attempt: lastAttempt + 1, term },
   })
   const migration = routes.state().outgoing
@@ -61,7 +61,7 @@ export async function migrateSlots(node: ShardNode, move: SlotMove, requestRate:
   node.assertLeader(term)
   const planned = new Set(routes.topology()!.plan.find(({ to }) => to === migration.to)?.slots)
   const isStillPlanned = migration.slots.every((slot) => planned.has(slot))
-  await node.commit({ do: isStillPlanned ? 'release' : 'abort', attempt: migration.attempt })
+  await node.commit({ action: isStillPlanned ? 'release' : 'abort', attempt: migration.attempt })
   // The target learns first, because requests for the slots wait until it has.
   await node.gossipWith(migration.to)
   const frozenMs = host.nowMs() - frozenAtMs
@@ -78,7 +78,7 @@ async function copySlots(node: ShardNode, migration: Migration): Promise<void> {
   const slots = new Set(migration.slots)
   let index = 0
   const send = async ({ kind, words }: SlotChunk): Promise<void> => {
-    const entry = shardEntry({ do: 'import', migration, index: index++, kind, configVersion }, words)
+    const entry = shardEntry({ action: 'import', migration, index: index++, kind, configVersion }, words)
     const { incoming } = await node.callLeader(migration.to, 'commit', null, entry)
     if (incoming === null || !isSameAttempt(incoming, migration) || incoming.chunks !== index)
       throw new Error(`shard ${migration.to} was not ready to import slots`)
@@ -107,7 +107,7 @@ export async function handOverAccounting(node: ShardNode): Promise<void> {
   for (let from: number | undefined = 0; from !== undefined && from !== HAND_OVER_DONE; ) {
     node.assertLeader(term)
     const { to, payload } = readHandOverChunk(host.table.store, from, maxTransfers)
-    const entry = shardEntry({ do: 'hand over', serial, from, to }, payload)
+    const entry = shardEntry({ action: 'hand over', serial, from, to }, payload)
     from = (await node.callLeader(CONFIG_SHARD, 'commit', null, entry)).handOvers[serial]
   }
 }

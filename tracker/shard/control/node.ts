@@ -128,7 +128,7 @@ export class ShardNode extends ShardCaller {
       ...(sharedTimeMs > this.host.table.store.sharedTimeMs + MAX_SHARED_CLOCK_LAG_MS && { sharedTimeMs }),
     }
     if (slots.length + Object.keys(news).length > 0)
-      await this.commit({ do: 'merge', ...news }, Int32Array.from(slots))
+      await this.commit({ action: 'merge', ...news }, Int32Array.from(slots))
     if (findShard(this.routes.topology(), gossip.id)?.clusterId === gossip.clusterId)
       this.lastGossipByShard.set(gossip.id, { gossip, atMs: this.host.nowMs() })
   }

@@ -43,14 +43,14 @@ export class ShardApplier {
 
   apply(command: ShardCommand, payload: Int32Array): void {
     if (this.table.store.clusterVersion < SHARDING_MIN_VERSION) return
-    if (command.do === 'merge') this.merge(command, payload)
+    if (command.action === 'merge') this.merge(command, payload)
     else if (this.routes.topology() === null) return
-    else if (command.do === 'freeze') this.freeze(command.migration)
-    else if (command.do === 'release') this.finishOutgoing(command.attempt, true)
-    else if (command.do === 'abort') this.finishOutgoing(command.attempt, false)
-    else if (command.do === 'import') this.import(command, payload)
-    else if (command.do === 'purge') this.purge()
-    else if (command.do === 'hand over') this.handOver(command, payload)
+    else if (command.action === 'freeze') this.freeze(command.migration)
+    else if (command.action === 'release') this.finishOutgoing(command.attempt, true)
+    else if (command.action === 'abort') this.finishOutgoing(command.attempt, false)
+    else if (command.action === 'import') this.import(command, payload)
+    else if (command.action === 'purge') this.purge()
+    else if (command.action === 'hand over') this.handOver(command, payload)
     else applyConfigCommand(this.table, command, payload)
   }
 

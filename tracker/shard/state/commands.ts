@@ -13,7 +13,7 @@ export const NO_PAYLOAD = new Int32Array(0)
 
 /** What a shard has learned from another, or what the coordinator has decided. Stale parts are ignored. */
 export type MergeCommand = {
-  readonly do: 'merge'
+  readonly action: 'merge'
   readonly topology?: Topology
   /** A migration to this shard whose slots the source has released by now, or never will. */
   readonly finishedImport?: Pick<Migration, 'fromSerial' | 'attempt'>
@@ -25,7 +25,7 @@ export type MergeCommand = {
 export type ChunkKind = 'swarms' | 'accounts' | 'sessions'
 
 export type ImportCommand = {
-  readonly do: 'import'
+  readonly action: 'import'
   readonly migration: Migration
   /** The number of the chunk, from 0. */
   readonly index: number
@@ -38,14 +38,14 @@ export type ImportCommand = {
 
 /** A part of shard 0's configuration at `version` (config.ts). */
 export type ConfigCommand = { readonly version: number } & (
-  | { readonly do: 'credentials' }
-  | { readonly do: 'hybrids'; readonly page: number }
-  | { readonly do: 'config'; readonly controlWords: readonly (readonly number[])[] }
+  | { readonly action: 'credentials' }
+  | { readonly action: 'hybrids'; readonly page: number }
+  | { readonly action: 'config'; readonly controlWords: readonly (readonly number[])[] }
 )
 
 /** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
 export type HandOverCommand = {
-  readonly do: 'hand over'
+  readonly action: 'hand over'
   readonly serial: number
   readonly from: number
   readonly to: number
@@ -54,12 +54,12 @@ export type HandOverCommand = {
 export type ShardCommand =
   /** Its payload is pairs of a slot and the slot's word (tracker/shard/ring/routes.ts). */
   | MergeCommand
-  | { readonly do: 'freeze'; readonly migration: Migration }
+  | { readonly action: 'freeze'; readonly migration: Migration }
   /** Gives the frozen slots to the target. This is the point from which a migration cannot be undone. */
-  | { readonly do: 'release'; readonly attempt: number }
-  | { readonly do: 'abort'; readonly attempt: number }
+  | { readonly action: 'release'; readonly attempt: number }
+  | { readonly action: 'abort'; readonly attempt: number }
   /** Deletes the next part of the data of slots that the shard does not own. */
-  | { readonly do: 'purge' }
+  | { readonly action: 'purge' }
   | ImportCommand
   | ConfigCommand
   | HandOverCommand

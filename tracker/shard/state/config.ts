@@ -70,7 +70,7 @@ export function* configEntriesFor(
   const since = other.version === 0 ? -1 : other.version
   const changed: number[] = []
   const credentialsEntry = () =>
-    shardEntry({ do: 'credentials', version }, Int32Array.from(changed.splice(0)))
+    shardEntry({ action: 'credentials', version }, Int32Array.from(changed.splice(0)))
   for (let k = 0; k < c[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS; k += CREDENTIAL_WORDS) {
     if (store.credentialRecords[k + CREDENTIAL_CONFIG_VERSION_OFFSET]! <= since) continue
     // The record's offset takes the place of its seqlock.
@@ -82,7 +82,7 @@ export function* configEntriesFor(
   for (let page = 0; page * HYBRID_PAIRS_PER_PAGE < hybridPairs.table.highWaterMark; page++) {
     const pageVersion = c[CTRL_HYBRID_PAGE_VERSIONS_OFFSET + page]!
     if (pageVersion > since)
-      yield shardEntry({ do: 'hybrids', version: pageVersion, page }, hybridPairs.readPage(page))
+      yield shardEntry({ action: 'hybrids', version: pageVersion, page }, hybridPairs.readPage(page))
   }
   for (const [i, list] of ([ALLOW_LIST, DENY_LIST, null] as const).entries()) {
     const { active, revision } = listStatusesOf(store)[i]!
@@ -92,7 +92,7 @@ export function* configEntriesFor(
       ? deniedNetworksChangeEntry(operation, revision, Buffer.concat(deniedNetworks(store)))
       : accessListChangeEntry(list, operation, revision, Buffer.concat(listedInfoHashes(store, list)))
   }
-  yield shardEntry({ do: 'config', version, controlWords })
+  yield shardEntry({ action: 'config', version, controlWords })
 }
 
 export function applyConfigCommand(
@@ -101,12 +101,12 @@ export function applyConfigCommand(
   payload: Int32Array,
 ): void {
   const c = store.controlWords
-  if (command.do === 'credentials')
+  if (command.action === 'credentials')
     changeCredentials(store, () => {
       for (let at = 0; at < payload.length; at += CREDENTIAL_WORDS)
         copyCredential(store, payload.slice(at, at + CREDENTIAL_WORDS))
     })
-  else if (command.do === 'hybrids') {
+  else if (command.action === 'hybrids') {
     if (command.version < c[CTRL_HYBRID_PAGE_VERSIONS_OFFSET + command.page]!) return
     c[CTRL_HYBRID_PAGE_VERSIONS_OFFSET + command.page] = command.version
     accounting.hybridPairs.replacePage(command.page, payload)

@@ -1,5 +1,5 @@
 // LogDisk on the simulator's virtual disk. The key-value store is a journal of checksummed batches in one
-// file, truncated at the first incomplete one. The mark and snapshots are files too. A power failure
+// file, truncated at the first incomplete one. The checkpoint and snapshots are files too. A power failure
 // therefore tears real bytes, and disk faults reach the log unchanged.
 
 import { crc32 } from 'node:zlib'
@@ -9,7 +9,7 @@ import { CHECKPOINT_SLOT_BYTES } from '../../replica/log/disk.ts'
 import { LogLocked } from '../../replica/log/log.ts'
 
 const FORMAT_VERSION_FILE_NAME = 'format'
-const CHECKPOINT_FILE_NAME = 'mark'
+const CHECKPOINT_FILE_NAME = 'checkpoint'
 const JOURNAL_FILE_NAME = 'journal'
 const BLOB_DIRECTORY = 'blobs/'
 /** The journal file is compacted when it is opened if it is this many bytes larger than its live data. */
@@ -65,7 +65,7 @@ export const simulatedLogDisk = (disk: VirtualDisk, location: string): LogDisk =
 }
 
 /**
- * Pads the contents of the log's mark file to its full size of two slots, because a torn first write can
+ * Pads the contents of the log's checkpoint file to its full size of two slots, because a torn first write can
  * leave it shorter.
  */
 const padCheckpointFile = (bytes: Uint8Array): Uint8Array => {

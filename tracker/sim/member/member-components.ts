@@ -30,7 +30,7 @@ export const createSimulatedChangeFeed = (
     timeMs: () => swarm.timeMs,
     lastAppliedBatchOf: (member) => swarm.lastBatch(member),
     unappliedBootstrapEntry: () =>
-      isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
+      isBootstrapped() ? null : bootstrapEntry(identity.bootstrapRecord as BootstrapRecord),
   })
 
 /**
@@ -55,10 +55,10 @@ export const createMemberReports = (
       applied: member.replica.appliedIndex,
       diskBytes: 0,
       control: '',
-      agrees: 0,
+      agreedUpgradeVersion: 0,
       number: REQUESTED_SHORT_ID_BY_NAME[identity.name] ?? 0,
-      met: network.changedMemberAddresses().slice(0, MAX_ADDRESSES_PER_REPORT),
-      lives: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
+      observedAddresses: network.changedMemberAddresses().slice(0, MAX_ADDRESSES_PER_REPORT),
+      incarnations: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
     }),
   })
 

@@ -96,7 +96,7 @@ const PING_TRACE_TYPE = FIRST_NON_RAFT_MESSAGE_TYPE + 8
  * Rejection codes that apply to one process of a member rather than to the member itself: its disk is stale,
  * its admission is deferred, or it duplicates a running process.
  */
-const PER_PROCESS_REJECTION_CODES: readonly string[] = ['older life', 'held', 'doubled']
+const PER_PROCESS_REJECTION_CODES: readonly string[] = ['stale copy', 'possible duplicate', 'duplicate']
 /**
  * A member's process that has been silent for this long counts as dead and no longer blocks a new process
  * with the same member ID, as in the real transport.
@@ -319,10 +319,10 @@ export class SimulatedNetwork {
       name,
       address,
       channel: 0,
-      level: clusterVersion,
+      maxClusterVersion: clusterVersion,
       incarnation,
       dial: 1,
-      ...(processStartInfo === undefined || known ? {} : { life: processStartInfo }),
+      ...(processStartInfo === undefined || known ? {} : { incarnationInfo: processStartInfo }),
     }
     const rival = other === null ? null : { alive: other.lastAnsweredPingNonce === processStartInfo?.nonce }
     const rejection = this.networkEventHandler.rejectionForHello(hello, rival)
@@ -336,7 +336,7 @@ export class SimulatedNetwork {
           rejection,
           nonce: processStartInfo?.nonce,
         })
-      if (rejection.code === 'held' && other !== null && processStartInfo !== undefined)
+      if (rejection.code === 'possible duplicate' && other !== null && processStartInfo !== undefined)
         this.sendDatagram(other.nodeNumber, PING_TRACE_TYPE, { kind: 'ping', nonce: processStartInfo.nonce })
       return false
     }

@@ -213,7 +213,12 @@ class SimulatedMember implements SimulatedMemberProcess {
     environment.recordTraceEvent('restored', log.snapshot?.index ?? 0, incarnation)
     environment.invariantObserver.onSnapshotRestored(log.snapshot?.index ?? 0)
     const nonce = environment.random.nextUint32().toString(16)
-    const incarnationInfo = { nonce, incarnation, began: log.writeBatchCountAtOpen, lastIndex: log.lastIndex }
+    const incarnationInfo = {
+      nonce,
+      incarnation,
+      writeBatchCount: log.writeBatchCountAtOpen,
+      lastIndex: log.lastIndex,
+    }
     this.incarnationRegistry = new IncarnationRegistry(
       identity.memberId,
       incarnationInfo,
@@ -373,7 +378,7 @@ class SimulatedMember implements SimulatedMemberProcess {
         const { leader, term } = replica.status
         const by = frame.from === leader && frame.term === term ? { id: leader, term } : null
         if (report !== null)
-          for (const id of incarnationRegistry!.mergeStatusReport(report.lives, by))
+          for (const id of incarnationRegistry!.mergeStatusReport(report.incarnations, by))
             network.disconnectIncoming(id)
         member.receiveFrame(frame, clock.now())
       },

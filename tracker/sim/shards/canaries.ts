@@ -64,13 +64,13 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
       },
   ),
   'abort-releases': rewriteCommands((command) =>
-    command.do === 'abort' ? { ...command, do: 'release' } : command,
+    command.action === 'abort' ? { ...command, action: 'release' } : command,
   ),
   'repeated-chunk-is-imported': rewriteCommands((command, routes) =>
-    command.do === 'import' ? { ...command, index: routes.state().incoming?.chunks ?? 0 } : command,
+    command.action === 'import' ? { ...command, index: routes.state().incoming?.chunks ?? 0 } : command,
   ),
   'repeated-hand-over-is-added': rewriteCommands((command, routes) =>
-    command.do === 'hand over' && command.from === 0
+    command.action === 'hand over' && command.from === 0
       ? { ...command, from: Math.min(0, routes.state().handOvers[command.serial] ?? 0) }
       : command,
   ),

@@ -186,7 +186,7 @@ test('other shards follow imports, revocations, keys, lists and the clock of con
   }
   await commitAndSettle(
     credentialEntries.passkeyImportEntry({
-      do: 'stage',
+      action: 'stage',
       id: 5,
       isFirst: true,
       names: ['a', 'b'],
@@ -196,7 +196,7 @@ test('other shards follow imports, revocations, keys, lists and the clock of con
   )
   assert.equal(findCredentialByName(store, 'passkey', 'a'), null)
   await commitAndSettle(
-    credentialEntries.passkeyImportEntry({ do: 'commit', id: 5 }),
+    credentialEntries.passkeyImportEntry({ action: 'commit', id: 5 }),
     credentialEntries.revokeCredentialEntry({ kind: 'passkey', name: 'b' }),
     credentialEntries.rotateSigningKeyEntry({ key: new Uint8Array(32).fill(9) }),
     entries.accessListChangeEntry(ALLOW_LIST, 'add', 0, new Uint8Array(20)),

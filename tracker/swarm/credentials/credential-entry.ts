@@ -12,38 +12,32 @@ import { MAX_PASSKEY_CHARS, MIN_PASSKEY_CHARS, PASSKEY_SYNTAX } from './passkey-
  */
 const MAX_PASSKEY_PEER_LIMIT = 1000
 
-/** The log stores the kind of a passkey as `ticket`, which every release reads. */
-type StoredKind = 'ticket' | 'key' | 'token'
-
-const toStoredKind = (kind: CredentialKind): StoredKind => (kind === 'passkey' ? 'ticket' : kind)
-export const fromStoredKind = (kind: StoredKind): CredentialKind => (kind === 'ticket' ? 'passkey' : kind)
-
 /** The JSON payload of a credential entry. Its keys are a stored format. Byte strings are in hex. */
 export type CredentialChange =
   | {
-      readonly do: 'add'
-      readonly kind: StoredKind
+      readonly action: 'add'
+      readonly kind: CredentialKind
       readonly name: string
       readonly infoHash: string
       readonly role: Role | ''
       readonly tokenHash: string
       readonly expirySeconds: number
-      readonly peersMost: number
+      readonly maxPeers: number
       /** Creation time in Unix seconds. */
-      readonly madeSeconds: number
+      readonly createdAtSeconds: number
       /** The random number that identifies the proposal (`NewCredential.proposalId`). */
-      readonly mark: number
+      readonly proposalId: number
       /** Random bytes that become the cluster's signing keys if it has none yet. */
-      readonly spare: string
+      readonly initialKeys: string
     }
-  | { readonly do: 'revoke'; readonly kind: StoredKind; readonly name: string }
-  | { readonly do: 'rotate'; readonly key: string }
+  | { readonly action: 'revoke'; readonly kind: CredentialKind; readonly name: string }
+  | { readonly action: 'rotate'; readonly key: string }
   | PasskeyImportChange
 
 /** A step of a passkey import (passkey-import.ts). `id` is a random nonzero 32-bit number. */
 export type PasskeyImportChange =
   | {
-      readonly do: 'stage'
+      readonly action: 'stage'
       readonly id: number
       /** True if the entry opens the import. */
       readonly isFirst: boolean
@@ -52,9 +46,9 @@ export type PasskeyImportChange =
       readonly hashes: string
       readonly createdAtSeconds: number
     }
-  | { readonly do: 'commit'; readonly id: number }
+  | { readonly action: 'commit'; readonly id: number }
   /** Closes the import if it is open, and removes some of the rows of the last failed import. */
-  | { readonly do: 'discard'; readonly id: number }
+  | { readonly action: 'discard'; readonly id: number }
 
 export type NewCredential = {
   readonly kind: CredentialKind
@@ -128,29 +122,29 @@ export function addCredentialEntry(credential: NewCredential): Uint8Array {
     proposalId,
   } = credential
   return encodeCredentialEntry({
-    do: 'add',
-    kind: toStoredKind(kind),
+    action: 'add',
+    kind,
     name,
     infoHash: toHex(credential.infoHash),
     role,
     tokenHash: toHex(credential.tokenHash),
     expirySeconds,
-    peersMost: maxPeers,
-    madeSeconds: createdAtSeconds,
-    mark: proposalId,
-    spare: toHex(credential.initialSigningKeyBytes),
+    maxPeers,
+    createdAtSeconds,
+    proposalId,
+    initialKeys: toHex(credential.initialSigningKeyBytes),
   })
 }
 
 export const revokeCredentialEntry = (credential: { kind: CredentialKind; name: string }): Uint8Array =>
-  encodeCredentialEntry({ do: 'revoke', kind: toStoredKind(credential.kind), name: credential.name })
+  encodeCredentialEntry({ action: 'revoke', kind: credential.kind, name: credential.name })
 
 /**
  * Returns the entry that rotates the passkey signing key to `key` (32 random bytes). Passkeys signed with the
  * previous key stay valid until the next rotation.
  */
 export const rotateSigningKeyEntry = ({ key }: { key: Uint8Array }): Uint8Array =>
-  encodeCredentialEntry({ do: 'rotate', key: toHex(key) })
+  encodeCredentialEntry({ action: 'rotate', key: toHex(key) })
 
 export const passkeyImportEntry = (change: PasskeyImportChange): Uint8Array => encodeCredentialEntry(change)
 

@@ -13,7 +13,7 @@ import {
   PASSKEY_IMPORT_STATE_WORDS,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
-import { type CredentialChange, fromStoredKind } from './credential-entry.ts'
+import type { CredentialChange } from './credential-entry.ts'
 import {
   CREDENTIAL_CONFIG_VERSION_OFFSET,
   CREDENTIAL_CREATED_AT_OFFSET,
@@ -65,24 +65,24 @@ export class CredentialIssuer {
   applyChange(change: CredentialChange): void {
     if (this.store.clusterVersion < CREDENTIALS_MIN_VERSION) return
     changeCredentials(this.store, () => {
-      if (change.do === 'add') this.add(change)
-      else if (change.do === 'revoke') this.revoke(change)
-      else if (change.do === 'rotate') this.rotatePasskeySigningKey(wordsOfHex(change.key, KEY_WORDS))
+      if (change.action === 'add') this.add(change)
+      else if (change.action === 'revoke') this.revoke(change)
+      else if (change.action === 'rotate') this.rotatePasskeySigningKey(wordsOfHex(change.key, KEY_WORDS))
       else this.passkeyImporter.applyChange(change)
     })
   }
 
-  private add(request: CredentialChange & { do: 'add' }): void {
+  private add(request: CredentialChange & { action: 'add' }): void {
     const { store } = this
     const c = store.controlWords
-    const kind = CREDENTIAL_KINDS.indexOf(fromStoredKind(request.kind))
+    const kind = CREDENTIAL_KINDS.indexOf(request.kind)
     const name = encodeName(request.name)
     const words = new Int32Array(CREDENTIAL_WORDS)
     words[CREDENTIAL_KIND_OFFSET] = kind | (Math.max(0, ROLES.indexOf(request.role)) << 8)
     words[CREDENTIAL_EXPIRY_OFFSET] = request.expirySeconds
-    words[CREDENTIAL_CREATED_AT_OFFSET] = request.madeSeconds
-    words[CREDENTIAL_MAX_PEERS_OFFSET] = request.peersMost
-    words[CREDENTIAL_PROPOSAL_ID_OFFSET] = request.mark
+    words[CREDENTIAL_CREATED_AT_OFFSET] = request.createdAtSeconds
+    words[CREDENTIAL_MAX_PEERS_OFFSET] = request.maxPeers
+    words[CREDENTIAL_PROPOSAL_ID_OFFSET] = request.proposalId
     words.set(
       request.kind === 'token' ? wordsOfHex(request.tokenHash, 8) : wordsOfHex(request.infoHash, 5),
       CREDENTIAL_HASH_OFFSET,
@@ -97,14 +97,16 @@ export class CredentialIssuer {
       store.incrementCounter('credentials_refused')
       return
     }
-    const spare = wordsOfHex(request.spare, 2 * KEY_WORDS)
-    if (isKeyUnset(c, CTRL_SIGNING_KEYS_OFFSET)) this.rotatePasskeySigningKey(spare.subarray(0, KEY_WORDS))
-    if (isKeyUnset(c, CLIENT_KEY_SECRET_OFFSET)) c.set(spare.subarray(KEY_WORDS), CLIENT_KEY_SECRET_OFFSET)
+    const initialKeys = wordsOfHex(request.initialKeys, 2 * KEY_WORDS)
+    if (isKeyUnset(c, CTRL_SIGNING_KEYS_OFFSET))
+      this.rotatePasskeySigningKey(initialKeys.subarray(0, KEY_WORDS))
+    if (isKeyUnset(c, CLIENT_KEY_SECRET_OFFSET))
+      c.set(initialKeys.subarray(KEY_WORDS), CLIENT_KEY_SECRET_OFFSET)
   }
 
-  private revoke({ kind, name }: CredentialChange & { do: 'revoke' }): void {
+  private revoke({ kind, name }: CredentialChange & { action: 'revoke' }): void {
     const { store, lookup } = this
-    const found = lookup.loadByName(CREDENTIAL_KINDS.indexOf(fromStoredKind(kind)), name)
+    const found = lookup.loadByName(CREDENTIAL_KINDS.indexOf(kind), name)
     if (found && !isHiddenRecord(store, lookup.recordWords, 0))
       revokeRecord(store, lookup.slot * CREDENTIAL_WORDS)
     else store.incrementCounter('credentials_refused')

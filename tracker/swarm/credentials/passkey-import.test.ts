@@ -32,9 +32,9 @@ function tableOver(store: Store) {
   const apply = (entry: Uint8Array): void => applier.apply(entry)
   const stage = (id: number, names: readonly string[], isFirst = true): void => {
     const hashes = Buffer.concat(names.map(hashOfUser)).toString('base64')
-    apply(passkeyImportEntry({ do: 'stage', id, isFirst, names, hashes, createdAtSeconds: 1 }))
+    apply(passkeyImportEntry({ action: 'stage', id, isFirst, names, hashes, createdAtSeconds: 1 }))
   }
-  const commit = (id: number): void => apply(passkeyImportEntry({ do: 'commit', id }))
+  const commit = (id: number): void => apply(passkeyImportEntry({ action: 'commit', id }))
   const isValid = (name: string): boolean => {
     const lookup = new CredentialLookup(store)
     return (

@@ -102,16 +102,16 @@ export class PasskeyImporter {
     const c = this.store.controlWords
     if (this.store.clusterVersion < PRIVATE_SITE_MIN_VERSION) return
     const canOpen = c[OPEN_ID_OFFSET] === 0 && c[SLOTS_TO_DISCARD_OFFSET] === 0
-    if (change.do === 'stage' && change.isFirst && canOpen) {
+    if (change.action === 'stage' && change.isFirst && canOpen) {
       c[OPEN_ID_OFFSET] = change.id
       c[STAGED_ROWS_OFFSET] = 0
     }
     const isOpen = change.id !== 0 && c[OPEN_ID_OFFSET] === (change.id | 0)
-    if (change.do === 'discard') {
+    if (change.action === 'discard') {
       if (isOpen) this.beginDiscard()
       this.discardNextSlots()
     } else if (!isOpen) this.store.incrementCounter('credentials_refused')
-    else if (change.do === 'stage') this.stageRows(change)
+    else if (change.action === 'stage') this.stageRows(change)
     else {
       Atomics.add(c, COMMITTED_COUNT_OFFSET, 1)
       c[LAST_COMMITTED_ID_OFFSET] = change.id
@@ -127,7 +127,7 @@ export class PasskeyImporter {
     if (c[SLOTS_TO_DISCARD_OFFSET] !== 0) changeCredentials(this.store, () => this.discardNextSlots())
   }
 
-  private stageRows({ names, hashes, createdAtSeconds }: PasskeyImportChange & { do: 'stage' }): void {
+  private stageRows({ names, hashes, createdAtSeconds }: PasskeyImportChange & { action: 'stage' }): void {
     const { store } = this
     const hashWords = new Int32Array(names.length * PASSKEY_HASH_WORDS)
     Buffer.from(hashWords.buffer).write(hashes, 'base64')

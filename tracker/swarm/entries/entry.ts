@@ -216,19 +216,12 @@ export function jsonEntry(kind: number, timeMs: number, value: unknown): Uint8Ar
   return bytes
 }
 
-const renameKey = (object: object, from: string, to: string): object =>
-  Object.fromEntries(Object.entries(object).map(([key, value]) => [key === from ? to : key, value]))
-
-/** The log stores the `passkeys` setting under the key `tickets`, which every release reads. */
-const toStoredSettings = (settings: Partial<Settings>): object => renameKey(settings, 'passkeys', 'tickets')
-const fromStoredSettings = (stored: object): Partial<Settings> => renameKey(stored, 'tickets', 'passkeys')
-
 export const bootstrapEntry = (bootstrap: BootstrapRecord): Uint8Array =>
-  jsonEntry(BOOTSTRAP_ENTRY_KIND, 0, { ...bootstrap, settings: toStoredSettings(bootstrap.settings) })
+  jsonEntry(BOOTSTRAP_ENTRY_KIND, 0, bootstrap)
 
 /** Returns the entry that updates the given settings and leaves the others unchanged. */
 export const settingsEntry = (settings: Partial<Settings>): Uint8Array =>
-  jsonEntry(SETTINGS_ENTRY_KIND, 0, toStoredSettings(settings))
+  jsonEntry(SETTINGS_ENTRY_KIND, 0, settings)
 
 /**
  * Returns the entry that raises the cluster version. Propose it only when every member supports that version.
@@ -360,19 +353,9 @@ export function decodeJsonEntry(words: Int32Array): unknown {
   return JSON.parse(new TextDecoder().decode(text))
 }
 
-/** Parses the payload of a settings entry. */
-export const decodeSettingsEntry = (words: Int32Array): Partial<Settings> =>
-  fromStoredSettings(decodeJsonEntry(words) as object)
-
-/** Parses the payload of a bootstrap entry. */
-export function decodeBootstrapEntry(words: Int32Array): BootstrapRecord {
-  const stored = decodeJsonEntry(words) as BootstrapRecord
-  return { ...stored, settings: fromStoredSettings(stored.settings) as Settings }
-}
-
 /** Returns the bootstrap record in `data`, or null if it is another kind of entry. */
 export function readBootstrapRecord(data: Uint8Array): BootstrapRecord | null {
   if (entryKind(data) !== BOOTSTRAP_ENTRY_KIND) return null
   const copy = data.slice()
-  return decodeBootstrapEntry(new Int32Array(copy.buffer, 0, copy.length >>> 2))
+  return decodeJsonEntry(new Int32Array(copy.buffer, 0, copy.length >>> 2)) as BootstrapRecord
 }

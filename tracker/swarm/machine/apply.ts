@@ -21,9 +21,7 @@ import {
   CONNECTION_ID_KEY_ENTRY_KIND,
   CREDENTIAL_ENTRY_KIND,
   DENIED_NETWORKS_ENTRY_KIND,
-  decodeBootstrapEntry,
   decodeJsonEntry,
-  decodeSettingsEntry,
   type HashKey,
   HYBRID_PAIRS_ENTRY_KIND,
   isConfigEntry,
@@ -161,7 +159,7 @@ export class EntryApplier {
         this.applyBatch(w)
         break
       case SETTINGS_ENTRY_KIND:
-        this.applySettings(decodeSettingsEntry(w))
+        this.applySettings(decodeJsonEntry(w) as Partial<Settings>)
         break
       case ACCESS_LIST_ENTRY_KIND:
         changeAccessList(
@@ -178,7 +176,7 @@ export class EntryApplier {
         break
       }
       case BOOTSTRAP_ENTRY_KIND:
-        this.applyBootstrap(decodeBootstrapEntry(w))
+        this.applyBootstrap(decodeJsonEntry(w) as BootstrapRecord)
         break
       case CLUSTER_VERSION_ENTRY_KIND:
         this.raiseClusterVersion(decodeJsonEntry(w) as { level: number; hashKey?: HashKey })

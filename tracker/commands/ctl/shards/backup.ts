@@ -51,10 +51,18 @@ export async function* mergeBackups(backups: readonly LoadedBackup[]): AsyncGene
       Code.ResourceExhausted,
     )
   const { header } = backups[0]!
-  const birth = { ...(header.birth as BootstrapRecord), limits: merged.buffers.limits, hashSeed, level: 1 }
+  const bootstrapRecord = {
+    ...(header.bootstrapRecord as BootstrapRecord),
+    limits: merged.buffers.limits,
+    hashSeed,
+    level: 1,
+  }
   const bytes = backups.reduce((sum, backup) => sum + backup.header.bytes, 0)
   const chunks = async function* () {
     yield* takeSnapshot(merged).chunks()
   }
-  yield* encodeBackupWithChecksum({ ...header, bytes, birth }, rehashSnapshotWithoutKey(chunks(), hashSeed))
+  yield* encodeBackupWithChecksum(
+    { ...header, bytes, bootstrapRecord },
+    rehashSnapshotWithoutKey(chunks(), hashSeed),
+  )
 }

@@ -19,7 +19,7 @@ const identity: Identity = {
   memberId: 5,
   name: 'r0',
   initialMembers: [{ name: 'r0', id: 5 }],
-  birth: { any: 'thing' },
+  bootstrapRecord: { any: 'thing' },
 }
 const EMPTY_PROBE_RESULT: ProbeResult = { kind: 'empty' }
 const SILENT_PROBE_RESULT: ProbeResult = { kind: 'silent' }
@@ -36,7 +36,7 @@ const decideStep = (
     name,
     initialMembers,
     neverCreatesCluster: more.neverCreatesCluster ?? false,
-    level: 2,
+    maxClusterVersion: 2,
     probeResults: new Map(Object.entries(probeResults)),
   })
   if (s.kind === 'create') return `create ${s.members.join(' ')}`
@@ -117,7 +117,7 @@ test('the creator of a cluster distributes the bootstrap record and starts once 
       name,
       initialMembers: ['r0', 'r1', 'r2'],
       neverCreatesCluster: false,
-      level: 2,
+      maxClusterVersion: 2,
       probeResults: new Map(Object.entries(probeResults)),
     })
   const proposeStep = next('r0', { r1: EMPTY_PROBE_RESULT, r2: SILENT_PROBE_RESULT })
@@ -132,7 +132,7 @@ test('the creator of a cluster distributes the bootstrap record and starts once 
 
 test('a bootstrap record is accepted only by a listed member that is empty or has one from the same creator', () => {
   const initialMembers = ['r0', 'r1', 'r2'].map((name, i) => ({ name, id: i + 5 }))
-  const record = { clusterId: 'c1', initialMembers, birth: {} }
+  const record = { clusterId: 'c1', initialMembers, bootstrapRecord: {}, version: 1 }
   const take = (
     name: string,
     has: Identity | null,

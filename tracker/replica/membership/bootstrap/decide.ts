@@ -33,10 +33,9 @@ export type Identity = {
   /** The members at bootstrap. Empty for a replica that joined later. */
   readonly initialMembers: readonly InitialMember[]
   /**
-   * The state machine's bootstrap record (capacity, keys, settings), which is opaque to this module. The key
-   * `birth` is part of the stored format.
+   * The state machine's bootstrap record (capacity, keys, settings), which is opaque to this module.
    */
-  readonly birth: unknown
+  readonly bootstrapRecord: unknown
   /**
    * Absent once the replica is a member and may start. Otherwise:
    * - `forming`: not all initial members have the record yet.
@@ -69,13 +68,14 @@ export type ProbeResult =
       readonly kind: 'empty'
       readonly name?: string
       readonly initialMembers?: readonly string[]
-      readonly level?: number
+      readonly maxClusterVersion?: number
     }
   | {
       readonly kind: 'forming'
       readonly clusterId: string
       readonly name?: string
       readonly initialMembers?: readonly string[]
+      readonly maxClusterVersion?: number
     }
   | { readonly kind: 'member'; readonly clusterId: string; readonly name?: string }
 
@@ -87,15 +87,15 @@ export type BootstrapInput = {
   /** If true (`--join`), the replica never creates a cluster. */
   readonly neverCreatesCluster: boolean
   /** The highest cluster version that this replica supports. */
-  readonly level: number
+  readonly maxClusterVersion: number
   /** The results of querying the other replicas, keyed by name, or by address with `--join`. */
   readonly probeResults: ReadonlyMap<string, ProbeResult>
 }
 
 export type BootstrapStep =
   | { readonly kind: 'resume'; readonly identity: Identity }
-  /** Create a new cluster of `members`. `level` is the highest cluster version that all of them support. */
-  | { readonly kind: 'create'; readonly members: readonly string[]; readonly level: number }
+  /** Create a new cluster of `members`, at the highest cluster version that all of them support. */
+  | { readonly kind: 'create'; readonly members: readonly string[]; readonly clusterVersion: number }
   /**
    * Send the new cluster's bootstrap record to the members in `to`. `reason` says what else bootstrap is
    * waiting for.
@@ -145,7 +145,7 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
 const decideClusterCreation = ({
   name,
   initialMembers,
-  level: own,
+  maxClusterVersion: own,
   probeResults,
 }: BootstrapInput): BootstrapStep => {
   const others = initialMembers.filter((n) => n !== name)
@@ -161,15 +161,15 @@ const decideClusterCreation = ({
   // wrote before losing its disk. No member has started with that record.
   if (lowest !== name) return waitStep(`"${lowest}" will create the cluster`)
   const members = initialMembers.length === 0 ? [name] : [...initialMembers].sort()
-  const clusterVersion = Math.min(own, ...others.map((n) => maxClusterVersionOf(probeResults.get(n))))
-  return { kind: 'create', members, level: clusterVersion }
+  const results = others.map((n) => probeResults.get(n))
+  const clusterVersion = Math.min(
+    own,
+    ...results.map((a) =>
+      a?.kind === 'empty' || a?.kind === 'forming' ? (a.maxClusterVersion ?? own) : own,
+    ),
+  )
+  return { kind: 'create', members, clusterVersion }
 }
-
-/**
- * Returns the highest cluster version that a replica supports. Skep 0.1.0 reports none, which means version
- * 1.
- */
-const maxClusterVersionOf = (a: ProbeResult | undefined): number => (a?.kind === 'empty' ? (a.level ?? 1) : 1)
 
 /**
  * Returns an error if a replica has an unexpected name or member list, or null. Different lists could create
@@ -240,17 +240,17 @@ const clusterCreatorName = (identity: Pick<Identity, 'initialMembers'>): string 
   identity.initialMembers.map((m) => m.name).sort()[0] ?? ''
 
 /** The record of a cluster that is being formed, as sent to an initial member. */
-export type NewClusterProposal = Pick<Identity, 'clusterId' | 'initialMembers' | 'birth'> & {
-  /** Cluster version of the new cluster. Skep 0.1.0 omits it, which means version 1. */
-  readonly level?: number
-}
+export type NewClusterProposal = Pick<
+  Identity,
+  'clusterId' | 'initialMembers' | 'bootstrapRecord' | 'version'
+>
 
 /**
  * Handles the bootstrap record sent by the creator of a new cluster. Returns this replica's new identity, or
  * the reason for rejecting the record.
  */
 export const acceptClusterProposal = (
-  input: Omit<BootstrapInput, 'probeResults' | 'level'>,
+  input: Omit<BootstrapInput, 'probeResults' | 'maxClusterVersion'>,
   p: NewClusterProposal,
 ): Identity | string => {
   const { identity, name, initialMembers, neverCreatesCluster } = input
@@ -268,14 +268,14 @@ export const acceptClusterProposal = (
   const theirs = p.initialMembers.map((m) => m.name).sort()
   if (theirs.join() !== [...initialMembers].sort().join())
     return `"${name}" was started with different --initial-members (${initialMembers.join(', ')}) than "${clusterCreatorName(p)}" (${theirs.join(', ')})`
-  const { clusterId, birth } = p
+  const { clusterId, bootstrapRecord } = p
   return {
-    version: p.level ?? 1,
+    version: p.version,
     clusterId,
     memberId: me.id,
     name,
     initialMembers: p.initialMembers,
-    birth,
+    bootstrapRecord,
     phase: 'forming',
   }
 }

@@ -218,7 +218,7 @@ const assertOneCluster = (cluster: TestCluster): void => {
     assert.equal(i.phase, undefined)
     assert.deepEqual(i.initialMembers, identity[0]!.initialMembers)
     assert.equal(i.initialMembers.find((m) => m.name === i.name)!.id, i.memberId)
-    assert.deepEqual(i.birth, identity[0]!.birth)
+    assert.deepEqual(i.bootstrapRecord, identity[0]!.bootstrapRecord)
   }
 }
 
@@ -355,7 +355,7 @@ test('a cluster bootstraps at the highest version that all initial members suppo
     for (const name of THREE_NAMES) await cluster.start(name)
     assert.equal(await cluster.runUntilAllFinished(30), true)
     for (const { identity } of cluster.replicasByName.values()) {
-      assert.equal((identity!.birth as { maxClusterVersion: number }).maxClusterVersion, oldest)
+      assert.equal((identity!.bootstrapRecord as { maxClusterVersion: number }).maxClusterVersion, oldest)
       assert.equal(
         identity!.version,
         oldest,
@@ -378,14 +378,15 @@ const fakeRunningCluster = (
   const members = [{ id: 7, name: 'c0', address: leader }]
   const reply = (at: string, bytes: Uint8Array): MembershipResponse => {
     const q = decodeMembershipQuery(bytes)!
-    if (q.ask === 'record') return { is: 'record', clusterId: 'abc', birth: { room: 3 }, members }
-    if (q.ask !== 'join') return { is: 'member', name: 'c0', clusterId: 'abc', id: 7 }
-    if (at !== leader) return { is: 'elsewhere', name: 'c0', address: leader, sentence: 'ask c0' }
+    if (q.kind === 'get record')
+      return { kind: 'record', clusterId: 'abc', bootstrapRecord: { room: 3 }, members }
+    if (q.kind !== 'join') return { kind: 'member', name: 'c0', clusterId: 'abc', id: 7 }
+    if (at !== leader) return { kind: 'redirect', name: 'c0', address: leader, message: 'ask c0' }
     if (state.joinRejection !== null) return state.joinRejection
     state.joinedMemberIds.push(q.id)
     return {
-      is: 'done',
-      sentence: 'joined',
+      kind: 'done',
+      message: 'joined',
       members: [...members, { id: q.id, name: q.name, address: q.address }],
     }
   }
@@ -403,7 +404,10 @@ test('a joining replica persists its identity first and is redirected to the lea
   assert.ok(await cluster.runUntilAllFinished())
   const identity = cluster.replicasByName.get('r5')!.identity!
   assert.deepEqual(state.joinedMemberIds, [identity.memberId])
-  assert.deepEqual([identity.clusterId, identity.birth, identity.initialMembers], ['abc', { room: 3 }, []])
+  assert.deepEqual(
+    [identity.clusterId, identity.bootstrapRecord, identity.initialMembers],
+    ['abc', { room: 3 }, []],
+  )
   assert.deepEqual(
     initialDirectory(identity)
       .members.map((m) => m.name)
@@ -442,13 +446,13 @@ test('a temporary rejection of a join is logged once and retried; a permanent on
   const cluster = new TestCluster([])
   cluster.joinAddresses = ['c0:1']
   const state = fakeRunningCluster(cluster)
-  state.joinRejection = { is: 'refused', sentence: 'a member named r5 is already running', final: false }
+  state.joinRejection = { kind: 'rejected', message: 'a member named r5 is already running', final: false }
   const r = cluster.add('r5')
   await cluster.start('r5')
   await cluster.runUntilAllFinished(20)
   assert.match(r.statusMessages.join(), /r5 is waiting to join: a member named r5 is already running/)
   assert.equal(r.statusMessages.length, 1)
-  state.joinRejection = { is: 'refused', sentence: 'member 3 was removed', final: true }
+  state.joinRejection = { kind: 'rejected', message: 'member 3 was removed', final: true }
   assert.ok(await cluster.runUntilAllFinished())
   assert.equal(r.startupErrorMessage, 'member 3 was removed')
   const narrow = new TestCluster([])
@@ -468,17 +472,20 @@ test('malformed requests and responses decode to null', () => {
     '{',
     '[]',
     'null',
-    '{"v":2,"ask":"who"}',
-    '{"v":1,"ask":"toString"}',
-    '{"v":1,"ask":"pledge"}',
+    '{"v":2,"kind":"state"}',
+    '{"v":1,"kind":"toString"}',
+    '{"v":1,"kind":"propose"}',
   ])
     assert.equal(decodeMembershipQuery(Buffer.from(text)), null)
   const bad = {
     v: 1,
-    ask: 'pledge',
-    pledge: { clusterId: 'a', birth: 1, initialMembers: [{ name: 3 }] },
+    kind: 'propose',
+    proposal: { clusterId: 'a', bootstrapRecord: 1, initialMembers: [{ name: 3 }] },
   }
   assert.equal(decodeMembershipQuery(Buffer.from(JSON.stringify(bad))), null)
-  assert.equal(decodeMembershipResponse(Buffer.from('{"v":1,"is":"done","sentence":"x","members":{}}')), null)
-  assert.deepEqual(decodeMembershipQuery(encodeMembershipQuery({ ask: 'who' })), { v: 1, ask: 'who' })
+  assert.equal(
+    decodeMembershipResponse(Buffer.from('{"v":1,"kind":"done","message":"x","members":{}}')),
+    null,
+  )
+  assert.deepEqual(decodeMembershipQuery(encodeMembershipQuery({ kind: 'state' })), { v: 1, kind: 'state' })
 })

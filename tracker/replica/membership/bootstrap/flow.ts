@@ -131,7 +131,7 @@ export class Bootstrap {
         continue
       }
       if (step.kind === 'create' && restore !== null) {
-        if (step.level < this.options.maxClusterVersion)
+        if (step.clusterVersion < this.options.maxClusterVersion)
           throw new BootstrapError(
             `--restore-from ${restore.backupFilePath}: an initial member runs an older version, which cannot read the backup`,
           )
@@ -139,7 +139,7 @@ export class Bootstrap {
         continue
       }
       if (step.kind === 'create') {
-        await this.createCluster(step.members, step.level)
+        await this.createCluster(step.members, step.clusterVersion)
         continue
       }
       if (step.kind === 'join' && restore !== null) this.skipRestore(restore)
@@ -181,40 +181,46 @@ export class Bootstrap {
   private async respondToQuery(query: MembershipQuery | null): Promise<MembershipResponse> {
     if (query === null)
       return {
-        is: 'refused',
-        sentence: 'the membership request is malformed or from an unsupported version',
+        kind: 'rejected',
+        message: 'the membership request is malformed or from an unsupported version',
         final: true,
       }
-    if (query.ask === 'pledge') {
-      const incompatibility = this.options.findIncompatibility(query.pledge.birth)
+    if (query.kind === 'propose') {
+      const incompatibility = this.options.findIncompatibility(query.proposal.bootstrapRecord)
       if (incompatibility !== null)
-        return { is: 'refused', sentence: `"${this.options.name}": ${incompatibility}`, final: true }
+        return { kind: 'rejected', message: `"${this.options.name}": ${incompatibility}`, final: true }
       let rejection = ''
       // Acknowledge the bootstrap record only after it is on disk.
       await this.updateIdentity((now) => {
-        const taken = acceptClusterProposal(this.localBootstrapInput(now), query.pledge)
+        const taken = acceptClusterProposal(this.localBootstrapInput(now), query.proposal)
         if (typeof taken === 'string') rejection = taken
         return typeof taken === 'string' ? now : taken
       })
-      if (rejection !== '') return { is: 'refused', sentence: rejection, final: false }
-    } else if (query.ask !== 'who')
-      return { is: 'later', sentence: `"${this.options.name}" is not a cluster member yet` }
+      if (rejection !== '') return { kind: 'rejected', message: rejection, final: false }
+    } else if (query.kind !== 'state')
+      return { kind: 'retry', message: `"${this.options.name}" is not a cluster member yet` }
     return this.identityResponse()
   }
 
   private identityResponse(): MembershipResponse {
-    const { name } = this.options
+    const { name, maxClusterVersion } = this.options
     const now = this.identity
     if (now === null || now.phase === 'joining')
       return {
-        is: 'empty',
+        kind: 'empty',
         name,
         initialMembers: this.initialMemberNames(),
-        level: this.options.maxClusterVersion,
+        maxClusterVersion,
       }
     const { clusterId, memberId: id } = now
-    if (now.phase === undefined) return { is: 'member', name, clusterId, id }
-    return { is: 'forming', name, clusterId, initialMembers: now.initialMembers.map((m) => m.name) }
+    if (now.phase === undefined) return { kind: 'member', name, clusterId, id }
+    return {
+      kind: 'forming',
+      name,
+      clusterId,
+      initialMembers: now.initialMembers.map((m) => m.name),
+      maxClusterVersion,
+    }
   }
 
   private seedAddresses(): readonly string[] | null {
@@ -227,7 +233,7 @@ export class Bootstrap {
 
   private localBootstrapInput(identity: Identity | null): Omit<BootstrapInput, 'probeResults'> {
     return {
-      level: this.options.maxClusterVersion,
+      maxClusterVersion: this.options.maxClusterVersion,
       identity,
       name: this.options.name,
       initialMembers: this.initialMemberNames(),
@@ -257,11 +263,10 @@ export class Bootstrap {
   }
 
   private async probeAddress(address: string): Promise<ProbeResult> {
-    const response = await this.request(address, { ask: 'who' })
+    const response = await this.request(address, { kind: 'state' })
     if ('silent' in response) return response.silent
-    if (response.is === 'empty') return { ...response, kind: 'empty' }
-    if (response.is === 'forming') return { ...response, kind: 'forming' }
-    if (response.is === 'member')
+    if (response.kind === 'empty' || response.kind === 'forming') return response
+    if (response.kind === 'member')
       return { kind: 'member', clusterId: response.clusterId, name: response.name }
     return { kind: 'silent', reason: 'unexpected response' }
   }
@@ -303,7 +308,7 @@ export class Bootstrap {
       memberId: me.id,
       name: options.name,
       initialMembers,
-      birth: options.createBootstrapRecord(clusterId, clusterVersion),
+      bootstrapRecord: options.createBootstrapRecord(clusterId, clusterVersion),
       ...(initialMembers.length > 1 ? { phase: 'forming' } : {}),
     }
     // A bootstrap record received from another replica in the meantime takes precedence.
@@ -313,13 +318,13 @@ export class Bootstrap {
   private async sendBootstrapRecord(to: readonly string[], reason: string): Promise<void> {
     const identity = this.identity
     if (identity?.phase !== 'forming') return
-    const { clusterId, initialMembers, birth: bootstrapRecord, version: clusterVersion } = identity
-    const proposal = { clusterId, initialMembers, birth: bootstrapRecord, level: clusterVersion }
+    const { clusterId, initialMembers, bootstrapRecord, version } = identity
+    const proposal = { clusterId, initialMembers, bootstrapRecord, version }
     const rejections = await Promise.all(
       to.map(async (name) => {
         const address = initialMembers.find((m) => m.name === name)?.address ?? ''
-        const response = await this.request(address, { ask: 'pledge', pledge: proposal })
-        return 'is' in response && response.is === 'refused' ? response.sentence : ''
+        const response = await this.request(address, { kind: 'propose', proposal })
+        return 'kind' in response && response.kind === 'rejected' ? response.message : ''
       }),
     )
     const message = [...rejections.filter((a) => a !== ''), reason].filter((s) => s !== '').join('; ')
@@ -337,23 +342,21 @@ export class Bootstrap {
     const address = options.initialMembers.find((m) => m.name === contact)?.address ?? contact
     const who = await this.probeAddress(address)
     if (who.kind !== 'member') return false
-    const response = await this.request(address, { ask: 'record', clusterId: who.clusterId })
-    if ('silent' in response || response.is !== 'record') {
-      this.reportStatusIfChanged(
-        'sentence' in response ? response.sentence : `"${contact}" stopped responding`,
-      )
+    const response = await this.request(address, { kind: 'get record', clusterId: who.clusterId })
+    if ('silent' in response || response.kind !== 'record') {
+      this.reportStatusIfChanged('message' in response ? response.message : `"${contact}" stopped responding`)
       return false
     }
-    const incompatibility = options.findIncompatibility(response.birth)
+    const incompatibility = options.findIncompatibility(response.bootstrapRecord)
     if (incompatibility !== null) throw new BootstrapError(incompatibility)
-    const { clusterId, birth: bootstrapRecord, members } = response
+    const { clusterId, bootstrapRecord, members } = response
     const identity: Identity = {
       version: 1,
       clusterId,
       memberId: this.randomMemberId(),
       name: options.name,
       initialMembers: [],
-      birth: bootstrapRecord,
+      bootstrapRecord,
       phase: 'joining',
       known: members,
     }
@@ -365,16 +368,16 @@ export class Bootstrap {
   private async requestJoin(identity: Identity): Promise<boolean> {
     const { options } = this
     const { clusterId, memberId: id, name } = identity
-    const { address: own, joinsAsPermanentLearner, maxClusterVersion: clusterVersion } = options
+    const { address: own, joinsAsPermanentLearner, maxClusterVersion } = options
     const numberField = options.number === undefined ? {} : { number: options.number }
     const query: MembershipQuery = {
-      ask: 'join',
+      kind: 'join',
       clusterId,
       id,
       name,
       address: own,
       learner: joinsAsPermanentLearner,
-      level: clusterVersion,
+      maxClusterVersion,
       ...numberField,
     }
     const addresses = [
@@ -386,10 +389,10 @@ export class Bootstrap {
     let message = 'no cluster member is responding'
     for (const address of new Set(addresses.filter((a) => a !== '' && a !== options.address))) {
       const response = await this.followRedirects(address, query)
-      if ('silent' in response || !('sentence' in response)) continue
-      message = response.sentence
-      if (response.is === 'refused' && response.final) throw new BootstrapError(response.sentence)
-      if (response.is !== 'done') continue
+      if ('silent' in response || !('message' in response)) continue
+      message = response.message
+      if (response.kind === 'rejected' && response.final) throw new BootstrapError(response.message)
+      if (response.kind !== 'done') continue
       await this.updateIdentity((now) => {
         const { phase, ...member } = now ?? identity
         return { ...member, known: response.members }
@@ -405,13 +408,17 @@ export class Bootstrap {
     query: MembershipQuery,
   ): Promise<MembershipResponse | { silent: ProbeResult }> {
     let response = await this.request(address, query)
-    for (let hop = 0; hop < MAX_REDIRECTS_TO_LEADER && 'is' in response && response.is === 'elsewhere'; hop++)
+    for (
+      let hop = 0;
+      hop < MAX_REDIRECTS_TO_LEADER && 'kind' in response && response.kind === 'redirect';
+      hop++
+    )
       response = await this.request(response.address, query)
     return response
   }
 
   private async initializeLog(identity: Identity): Promise<Identity> {
-    const incompatibility = this.options.findIncompatibility(identity.birth)
+    const incompatibility = this.options.findIncompatibility(identity.bootstrapRecord)
     if (incompatibility !== null) throw new BootstrapError(incompatibility)
     await initLogForIdentity(this.options.log, identity)
     return identity

@@ -5,64 +5,62 @@
 import type { Member } from '../../directory/directory.ts'
 import type { NewClusterProposal } from './decide.ts'
 
-/**
- * A membership request to another replica. `ask` is its type. The keys and types are part of the protocol
- * between releases.
- */
+/** A membership request to another replica. */
 export type MembershipQuery =
   /** Asks for the replica's identity and bootstrap state. */
-  | { readonly ask: 'who' }
+  | { readonly kind: 'state' }
   /** Delivers the bootstrap record of the cluster that is being formed. */
-  | { readonly ask: 'pledge'; readonly pledge: NewClusterProposal }
+  | { readonly kind: 'propose'; readonly proposal: NewClusterProposal }
   /** Asks for the cluster's bootstrap record. A joining replica sends this before it chooses an ID. */
-  | { readonly ask: 'record'; readonly clusterId: string }
+  | { readonly kind: 'get record'; readonly clusterId: string }
   /** Asks to add the sender as a member. Idempotent. */
   | {
-      readonly ask: 'join'
+      readonly kind: 'join'
       readonly clusterId: string
       readonly id: number
       readonly name: string
       readonly address: string
       readonly learner: boolean
-      /** The highest cluster version that the sender supports. Skep 0.1.0 omits it, which means 1. */
-      readonly level?: number
+      /** The highest cluster version that the sender supports. */
+      readonly maxClusterVersion: number
       /** The requested member number (`--id`), if any. */
       readonly number?: number
     }
   /** Asks the cluster to remove the sender permanently. Idempotent. */
-  | { readonly ask: 'leave'; readonly clusterId: string; readonly id: number }
+  | { readonly kind: 'leave'; readonly clusterId: string; readonly id: number }
 
-/** The response to a membership request. `is` is its type, and `sentence` is a human-readable message. */
+/** The response to a membership request. */
 export type MembershipResponse =
   | {
-      readonly is: 'empty'
+      readonly kind: 'empty'
       readonly name: string
       readonly initialMembers: readonly string[]
-      /** The highest cluster version that the sender supports. Skep 0.1.0 omits it, which means 1. */
-      readonly level?: number
+      /** The highest cluster version that the sender supports. */
+      readonly maxClusterVersion: number
     }
   | {
-      readonly is: 'forming'
+      readonly kind: 'forming'
       readonly name: string
       readonly clusterId: string
       readonly initialMembers: readonly string[]
+      readonly maxClusterVersion: number
     }
-  | { readonly is: 'member'; readonly name: string; readonly clusterId: string; readonly id: number }
-  /** `birth` is the bootstrap record from the identity, including its secret keys. */
+  | { readonly kind: 'member'; readonly name: string; readonly clusterId: string; readonly id: number }
+  /** The bootstrap record from the identity, including its secret keys. */
   | {
-      readonly is: 'record'
+      readonly kind: 'record'
       readonly clusterId: string
-      readonly birth: unknown
+      readonly bootstrapRecord: unknown
       readonly members: readonly Member[]
     }
   /** The member was added or removed. */
-  | { readonly is: 'done'; readonly sentence: string; readonly members: readonly Member[] }
+  | { readonly kind: 'done'; readonly message: string; readonly members: readonly Member[] }
   /** Redirects to the leader. */
-  | { readonly is: 'elsewhere'; readonly name: string; readonly address: string; readonly sentence: string }
+  | { readonly kind: 'redirect'; readonly name: string; readonly address: string; readonly message: string }
   /** The request should be retried shortly. */
-  | { readonly is: 'later'; readonly sentence: string }
+  | { readonly kind: 'retry'; readonly message: string }
   /** The request was rejected. If `final` is true, a retry will not help. */
-  | { readonly is: 'refused'; readonly sentence: string; readonly final: boolean }
+  | { readonly kind: 'rejected'; readonly message: string; readonly final: boolean }
 
 export const encodeMembershipQuery = (query: MembershipQuery): Uint8Array => encodeMessage(query)
 export const encodeMembershipResponse = (response: MembershipResponse): Uint8Array => encodeMessage(response)
@@ -70,43 +68,54 @@ export const encodeMembershipResponse = (response: MembershipResponse): Uint8Arr
 const encodeMessage = (value: unknown): Uint8Array =>
   new TextEncoder().encode(JSON.stringify({ v: 1, ...(value as object) }))
 
-const FIELD_TYPES_BY_KIND: Record<string, Record<string, 'string' | 'number' | 'boolean' | 'object'>> = {
-  who: {},
-  pledge: { pledge: 'object' },
-  record: { clusterId: 'string' },
-  join: { clusterId: 'string', id: 'number', name: 'string', address: 'string', learner: 'boolean' },
+type FieldsByKind = Record<string, Record<string, 'string' | 'number' | 'boolean' | 'object'>>
+
+const QUERY_FIELDS: FieldsByKind = {
+  state: {},
+  propose: { proposal: 'object' },
+  'get record': { clusterId: 'string' },
+  join: {
+    clusterId: 'string',
+    id: 'number',
+    name: 'string',
+    address: 'string',
+    learner: 'boolean',
+    maxClusterVersion: 'number',
+  },
   leave: { clusterId: 'string', id: 'number' },
-  empty: { name: 'string', initialMembers: 'object' },
-  forming: { name: 'string', clusterId: 'string', initialMembers: 'object' },
+}
+const RESPONSE_FIELDS: FieldsByKind = {
+  empty: { name: 'string', initialMembers: 'object', maxClusterVersion: 'number' },
+  forming: { name: 'string', clusterId: 'string', initialMembers: 'object', maxClusterVersion: 'number' },
   member: { name: 'string', clusterId: 'string', id: 'number' },
-  'is record': { clusterId: 'string', birth: 'object', members: 'object' },
-  done: { sentence: 'string', members: 'object' },
-  elsewhere: { name: 'string', address: 'string', sentence: 'string' },
-  later: { sentence: 'string' },
-  refused: { sentence: 'string', final: 'boolean' },
+  record: { clusterId: 'string', bootstrapRecord: 'object', members: 'object' },
+  done: { message: 'string', members: 'object' },
+  redirect: { name: 'string', address: 'string', message: 'string' },
+  retry: { message: 'string' },
+  rejected: { message: 'string', final: 'boolean' },
 }
 
 export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null => {
   const value = parseJsonObject(bytes)
-  if (value === null || typeof value.ask !== 'string' || !hasRequiredFieldsOfKind(value, value.ask))
+  if (value === null || !hasRequiredFields(value, QUERY_FIELDS)) return null
+  if (!isPositiveIntegerOrAbsent(value.maxClusterVersion) || !isPositiveIntegerOrAbsent(value.number))
     return null
-  if (!isPositiveIntegerOrAbsent(value.level) || !isPositiveIntegerOrAbsent(value.number)) return null
-  if (value.ask === 'pledge' && !isClusterProposal(value.pledge)) return null
+  if (value.kind === 'propose' && !isClusterProposal(value.proposal)) return null
   return value as MembershipQuery
 }
 
 export const decodeMembershipResponse = (bytes: Uint8Array): MembershipResponse | null => {
   const value = parseJsonObject(bytes)
-  if (value === null || typeof value.is !== 'string') return null
-  if (!hasRequiredFieldsOfKind(value, value.is === 'record' ? 'is record' : value.is)) return null
-  if (!isPositiveIntegerOrAbsent(value.level)) return null
+  if (value === null || !hasRequiredFields(value, RESPONSE_FIELDS)) return null
+  if (!isPositiveIntegerOrAbsent(value.maxClusterVersion)) return null
   for (const key of ['members', 'initialMembers'])
     if (value[key] !== undefined && !Array.isArray(value[key])) return null
   return value as MembershipResponse
 }
 
-const hasRequiredFieldsOfKind = (value: Record<string, unknown>, kind: string): boolean => {
-  const fields = Object.hasOwn(FIELD_TYPES_BY_KIND, kind) ? FIELD_TYPES_BY_KIND[kind] : undefined
+const hasRequiredFields = (value: Record<string, unknown>, byKind: FieldsByKind): boolean => {
+  const { kind } = value
+  const fields = typeof kind === 'string' && Object.hasOwn(byKind, kind) ? byKind[kind] : undefined
   if (fields === undefined) return false
   return Object.entries(fields).every(([key, type]) => typeof value[key] === type && value[key] !== null)
 }
@@ -116,8 +125,8 @@ const isPositiveIntegerOrAbsent = (n: unknown): boolean =>
 
 const isClusterProposal = (value: unknown): boolean => {
   const p = value as Record<string, unknown>
-  if (!isPositiveIntegerOrAbsent(p.level)) return false
-  if (typeof p.clusterId !== 'string' || !Array.isArray(p.initialMembers) || p.birth === undefined)
+  if (p.version === undefined || !isPositiveIntegerOrAbsent(p.version)) return false
+  if (typeof p.clusterId !== 'string' || !Array.isArray(p.initialMembers) || p.bootstrapRecord === undefined)
     return false
   return p.initialMembers.every(
     (m: unknown) =>

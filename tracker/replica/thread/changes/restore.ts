@@ -35,7 +35,7 @@ export function createRestoreStep(
     const header = await verifyBackupFile(openBackupStream()).catch((error: unknown) => {
       throw new BootstrapError(`--restore-from ${backupFilePath}: ${describeFileError(error)}`)
     })
-    const tooLarge = capacityError((header.birth as BootstrapRecord).limits)
+    const tooLarge = capacityError((header.bootstrapRecord as BootstrapRecord).limits)
     if (tooLarge !== null) throw new BootstrapError(`--restore-from ${backupFilePath}: ${tooLarge}`)
     if (!header.hasCredentials) warn(`--restore-from ${backupFilePath}: ${NO_CREDENTIALS_WARNING}`)
     const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)

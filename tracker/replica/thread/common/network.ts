@@ -295,7 +295,7 @@ export class Network {
     const { membership } = this
     if (rejection !== null || membership === null) return rejection
     if (this.unknownMembers.recordConnection(membership.directory, hello)) this.updateTransportPeers()
-    const { from: id, address = '', incarnation, life: incarnationInfo } = hello
+    const { from: id, address = '', incarnation, incarnationInfo } = hello
     this.recordAdvertisedAddress({
       id,
       address,

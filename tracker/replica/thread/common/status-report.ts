@@ -24,24 +24,24 @@ export type MemberReport = {
   readonly control: string
   readonly draining: boolean
   /** The cluster version that this member currently agrees to upgrade to, or 0 for none. */
-  readonly agrees: number
+  readonly agreedUpgradeVersion: number
   /** The member number configured with `--id`, or 0 for none. */
   readonly number: number
   /** Members that the sender has seen at an address other than the one that the cluster has recorded. */
-  readonly met: readonly AdvertisedAddress[]
+  readonly observedAddresses: readonly AdvertisedAddress[]
   /**
    * The Raft term in which the sender last started a requested leadership transfer, or 0 if it never did.
    */
-  readonly movedTerm: number
-  readonly movedTo: number
+  readonly transferTerm: number
+  readonly transferTarget: number
   /** The current incarnation (process start) of each member as known to the sender, its own first. */
-  readonly lives: readonly KnownIncarnation[]
+  readonly incarnations: readonly KnownIncarnation[]
 }
 
 /** Encodes a report as the body of a KEEPALIVE frame. */
 const encodeReport = (report: MemberReport): Uint8Array =>
   new TextEncoder().encode(
-    JSON.stringify({ v: 1, ...report, lives: report.lives.map(memberStartRecordToArray) }),
+    JSON.stringify({ v: 1, ...report, incarnations: report.incarnations.map(memberStartRecordToArray) }),
   )
 
 /**
@@ -76,12 +76,14 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
       diskBytes: count('diskBytes'),
       control: text('control'),
       draining: n.draining === true,
-      agrees: count('agrees'),
+      agreedUpgradeVersion: count('agreedUpgradeVersion'),
       number: Math.min(count('number'), MAX_MEMBER_NUMBER),
-      met: parseObservedMemberAddresses(n.met),
-      movedTerm: count('movedTerm'),
-      movedTo: count('movedTo'),
-      lives: parseIncarnations(Array.isArray(n.lives) ? n.lives.map(memberStartRecordFromArray) : []),
+      observedAddresses: parseObservedMemberAddresses(n.observedAddresses),
+      transferTerm: count('transferTerm'),
+      transferTarget: count('transferTarget'),
+      incarnations: parseIncarnations(
+        Array.isArray(n.incarnations) ? n.incarnations.map(memberStartRecordFromArray) : [],
+      ),
     }
   } catch {
     return null
@@ -106,7 +108,7 @@ export type MemberReportsOptions = {
   /** Called when another member reports having seen a member at a new address. */
   readonly onObservedAddress?: (observed: AdvertisedAddress) => void
   /** Returns this replica's current status. */
-  readonly ownReport: () => Omit<MemberReport, 'draining' | 'movedTerm' | 'movedTo'>
+  readonly ownReport: () => Omit<MemberReport, 'draining' | 'transferTerm' | 'transferTarget'>
 }
 
 /** Sends this member's status reports and stores the latest report of every other member. */
@@ -141,7 +143,7 @@ export class MemberReports {
     const report = decodeReport(frame.body)
     if (report === null || !this.options.otherMemberIds().includes(frame.from)) return null
     this.reportsByMember.set(frame.from, report)
-    for (const observed of report.met)
+    for (const observed of report.observedAddresses)
       if (observed.id !== this.options.localMemberId) this.options.onObservedAddress?.(observed)
     return report
   }
@@ -162,7 +164,7 @@ export class MemberReports {
     const { localMemberId } = this.options
     // Accept a leadership transfer from up to two terms ago, because its election may have been repeated.
     return [...this.reportsByMember.values()].some(
-      (n) => n.movedTo === localMemberId && n.movedTerm < term && n.movedTerm >= term - 2,
+      (n) => n.transferTarget === localMemberId && n.transferTerm < term && n.transferTerm >= term - 2,
     )
   }
 
@@ -172,6 +174,6 @@ export class MemberReports {
 
   private ownReport(): MemberReport {
     const { term, to } = this.lastLeadershipTransfer
-    return { ...this.options.ownReport(), draining: this.draining, movedTerm: term, movedTo: to }
+    return { ...this.options.ownReport(), draining: this.draining, transferTerm: term, transferTarget: to }
   }
 }

@@ -127,18 +127,22 @@ export type IncarnationInfo = {
   /** Number of starts from this data directory. */
   readonly incarnation: number
   /** Number of write batches in the log at startup. It decreases only if the directory is rolled back. */
-  readonly began: number
+  readonly writeBatchCount: number
   /** The log's last index at startup. */
   readonly lastIndex: number
 }
 
 /** Parses the details of the sender's start in a HELLO frame. Returns null if it is absent or malformed. */
 const parseIncarnationInfo = (value: unknown): IncarnationInfo | null => {
-  const { nonce, incarnation, began, lastIndex } = (value ?? {}) as Record<string, unknown>
-  if (!isNonNegativeInteger(incarnation) || !isNonNegativeInteger(began) || !isNonNegativeInteger(lastIndex))
+  const { nonce, incarnation, writeBatchCount, lastIndex } = (value ?? {}) as Record<string, unknown>
+  if (
+    !isNonNegativeInteger(incarnation) ||
+    !isNonNegativeInteger(writeBatchCount) ||
+    !isNonNegativeInteger(lastIndex)
+  )
     return null
   if (typeof nonce !== 'string' || nonce === '' || nonce.length > 64) return null
-  return { nonce, incarnation, began, lastIndex }
+  return { nonce, incarnation, writeBatchCount, lastIndex }
 }
 
 export const isNonNegativeInteger = (n: unknown): n is number => Number.isSafeInteger(n) && (n as number) >= 0
@@ -156,7 +160,7 @@ export type Hello = {
   readonly tlsPort?: number
   readonly channel: number
   /** The highest cluster version that the sender supports. */
-  readonly level: number
+  readonly maxClusterVersion: number
   /**
    * Number of times that the sender has started. Together with `dial`, the number of dials since the last
    * start, it identifies the newest connection.
@@ -167,7 +171,7 @@ export type Hello = {
    * Details of the sender's current start, used to detect copied data directories. Version 0.1.0 does not
    * send them.
    */
-  readonly life?: IncarnationInfo
+  readonly incarnationInfo?: IncarnationInfo
 }
 
 export const encodeHello = (hello: Hello): Uint8Array => encodeJson(hello)
@@ -177,11 +181,11 @@ export const decodeHello = (body: Uint8Array): Hello | null => {
   if (h === null || typeof h.clusterId !== 'string' || typeof h.name !== 'string') return null
   if (h.address !== undefined && typeof h.address !== 'string') return null
   if (h.tlsPort !== undefined && !(isNonNegativeInteger(h.tlsPort) && h.tlsPort < 65_536)) return null
-  for (const key of ['from', 'to', 'channel', 'level', 'incarnation', 'dial'])
+  for (const key of ['from', 'to', 'channel', 'maxClusterVersion', 'incarnation', 'dial'])
     if (!isNonNegativeInteger(h[key])) return null
-  const { life: raw, ...hello } = h
+  const { incarnationInfo: raw, ...hello } = h
   const incarnationInfo = parseIncarnationInfo(raw)
-  return (incarnationInfo === null ? hello : { ...hello, life: incarnationInfo }) as unknown as Hello
+  return (incarnationInfo === null ? hello : { ...hello, incarnationInfo }) as unknown as Hello
 }
 
 /** The reason for rejecting a connection: a machine-readable `code` and a human-readable message. */
@@ -192,8 +196,8 @@ export type Rejection = {
   readonly final?: boolean
 }
 /**
- * The codes are part of the protocol. 'older life' is a stale copy of a data directory, 'doubled' a duplicate
- * of a running member, and 'held' a possible duplicate whose original is still being checked.
+ * The codes are part of the protocol. 'stale copy' is an outdated copy of a data directory, 'duplicate' a
+ * second process of a running member, and 'possible duplicate' one whose original is still being checked.
  */
 export type RejectionCode = (typeof REJECTION_CODES)[number]
 const REJECTION_CODES = [
@@ -203,21 +207,20 @@ const REJECTION_CODES = [
   'unknown member',
   'superseded',
   'too many connections',
-  'cut by a fault on request',
+  'injected fault',
   'no cluster yet',
   'too old',
   'malformed',
-  'older life',
-  'held',
-  'doubled',
+  'stale copy',
+  'possible duplicate',
+  'duplicate',
   'certificate',
 ] as const
 
 const MAX_REJECTION_MESSAGE_LENGTH = 1000
 
-/** Encodes a rejection as JSON. The message is sent under the key `sentence`, which older releases read. */
 export const encodeRejection = ({ message, ...rest }: Rejection): Uint8Array =>
-  encodeJson({ ...rest, sentence: message.slice(0, MAX_REJECTION_MESSAGE_LENGTH) })
+  encodeJson({ ...rest, message: message.slice(0, MAX_REJECTION_MESSAGE_LENGTH) })
 
 /** Encodes a complete REJECTED frame, for a peer that is rejected before it has identified itself. */
 export const encodeRejectionFrame = (rejection: Rejection): Uint8Array => {
@@ -231,9 +234,9 @@ export const encodeRejectionFrame = (rejection: Rejection): Uint8Array => {
 
 export const decodeRejection = (body: Uint8Array): Rejection | null => {
   const r = parseJsonObject(body)
-  if (r === null || typeof r.sentence !== 'string' || typeof r.code !== 'string') return null
+  if (r === null || typeof r.message !== 'string' || typeof r.code !== 'string') return null
   const code = REJECTION_CODES.find((c) => c === r.code) ?? 'malformed'
-  return { code, message: r.sentence, ...(r.final === true ? { final: true } : {}) }
+  return { code, message: r.message, ...(r.final === true ? { final: true } : {}) }
 }
 
 const encodeJson = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))

@@ -292,7 +292,7 @@ test('a hello with a missing or out-of-range field decodes to null', () => {
     to: 2,
     name: 'r0',
     channel: 1,
-    level: 1,
+    maxClusterVersion: 1,
     incarnation: 3,
     dial: 4,
   }
