@@ -7,12 +7,12 @@ import { Resolver } from 'node:dns'
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { parseEndpoint } from '@skep/cli/options/values.ts'
-import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
+import dnsPacket from 'dns-packet'
 
 const DNS_PORT = 53
 const QUERY_TIMEOUT_MS = 2000
-/** The RD bit in byte 2 of the header, and the response code in byte 3. */
-const [RECURSION_DESIRED_BIT, RESPONSE_CODE_MASK] = [0x01, 0x0f]
+const MAX_LABEL_BYTES = 63
+const RESPONSE_CODE_MASK = 0x0f
 const [NO_ERROR, NAME_ERROR] = [0, 3]
 
 /** Returns the current servers of /etc/resolv.conf, each as `ADDRESS` or `ADDRESS:PORT`. */
@@ -36,7 +36,7 @@ export async function lookUpOverUdp(
   const candidates = servers.length > 0 ? servers : systemDnsServers()
   for (const server of [...candidates, ...candidates]) {
     const results = await Promise.all(
-      ['A', 'AAAA'].map((type) => query(name, type, server, bindUdpFor).catch(() => null)),
+      (['A', 'AAAA'] as const).map((type) => query(name, type, server, bindUdpFor).catch(() => null)),
     )
     const addresses = results.flatMap((result) => result ?? [])
     if (addresses.length > 0) return addresses
@@ -48,27 +48,22 @@ export async function lookUpOverUdp(
 /** Sends one query from a new random port. Resolves to the addresses, or to null if the server failed. */
 async function query(
   name: string,
-  type: string,
+  type: 'A' | 'AAAA',
   server: string,
   bindUdpFor: (server: string) => Socket,
 ): Promise<readonly string[] | null> {
+  // The encoder does not check the length of labels.
+  if (name.split('.').some((label) => Buffer.byteLength(label) > MAX_LABEL_BYTES)) return []
   const { host, port } = parseEndpoint(server) ?? { host: server, port: DNS_PORT }
   const id = randomInt(2 ** 16)
-  const empty = { response: false, truncated: false, answers: [], authorities: [], additionals: [] }
-  const request = encodeDns({ ...empty, id, questions: [{ name, type, unicast: false }] })
-  request[2]! |= RECURSION_DESIRED_BIT
+  const request = dnsPacket.encode({ id, flags: dnsPacket.RECURSION_DESIRED, questions: [{ name, type }] })
   const socket = bindUdpFor(host)
   const { promise, resolve } = Promise.withResolvers<readonly string[] | null>()
   const timer = setTimeout(resolve, QUERY_TIMEOUT_MS, null)
   socket.on('error', () => resolve(null))
   socket.on('message', (bytes) => {
-    const responseCode = (bytes[3] ?? 0) & RESPONSE_CODE_MASK
-    // Clear the response code, because the decoder follows mDNS and ignores messages that have one.
-    bytes[3]! &= ~RESPONSE_CODE_MASK
-    const message = decodeDns(bytes)
-    if (message?.id !== id || !message.response) return
-    if (responseCode !== NO_ERROR && responseCode !== NAME_ERROR) resolve(null)
-    else resolve(message.answers.flatMap((record) => ('address' in record ? [record.address] : [])))
+    const response = decodeDnsResponse(bytes)
+    if (response?.id === id) resolve(response.addresses)
   })
   // A connected socket receives only from the server.
   socket.once('connect', () => socket.send(request)).connect(port, host)
@@ -76,4 +71,19 @@ async function query(
     clearTimeout(timer)
     socket.close()
   })
+}
+
+/** Returns null if `bytes` is not a DNS response. `addresses` is null if the server reports a failure. */
+export function decodeDnsResponse(bytes: Buffer): { id: number; addresses: string[] | null } | null {
+  try {
+    const { type, id = 0, flags = 0, answers = [] } = dnsPacket.decode(bytes)
+    if (type !== 'response') return null
+    if (![NO_ERROR, NAME_ERROR].includes(flags & RESPONSE_CODE_MASK)) return { id, addresses: null }
+    const addresses = answers.flatMap((record) =>
+      record.type === 'A' || record.type === 'AAAA' ? [record.data] : [],
+    )
+    return addresses.every(isIP) ? { id, addresses } : null
+  } catch {
+    return null
+  }
 }

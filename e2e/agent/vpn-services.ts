@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { startFakeTracker } from '@skep/agent/discovery/trackers/sim/tracker.ts'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import { HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
-import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
+import dnsPacket from 'dns-packet'
 
 /** The host name of the tracker and the HTTPS server. */
 const HUB_NAME = 'hub.test'
@@ -25,13 +25,16 @@ export async function startServices(folder: string, addressesByName: Readonly<Re
   const record = (kind: string, address?: string): void => void requests.add(`${kind} from ${address}`)
   const dns = createSocket('udp4').bind(53, HUB_IPV4_ADDRESS)
   dns.on('message', (bytes, from) => {
-    const query = decodeDns(bytes)!
-    const { name, type } = query.questions[0]!
+    const query = dnsPacket.decode(bytes)
+    const { name, type } = query.questions![0]!
     const address = name === HUB_NAME ? HUB_IPV4_ADDRESS : addressesByName[name]
-    const answers =
-      type === 'A' && address ? [{ name, type, address, ttlSeconds: 60, flush: false } as const] : []
+    const answers = type === 'A' && address ? [{ name, type, data: address, ttl: 60 } as const] : []
     record('DNS', from.address)
-    dns.send(encodeDns({ ...query, response: true, answers, additionals: [] }), from.port, from.address)
+    dns.send(
+      dnsPacket.encode({ ...query, type: 'response', answers, additionals: [] }),
+      from.port,
+      from.address,
+    )
   })
   const tracker = await startFakeTracker(HUB_IPV4_ADDRESS)
   tracker.interceptHttpRequest = (url, { req }) => {

@@ -10,9 +10,7 @@ import { print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 import { clusterRounds, hostsNeeded, runClusterRounds } from './cluster.ts'
-import { AVAHI_PACKAGES, hasAvahi } from './discovery/avahi.ts'
 import { LAN_HOST_COUNT, runLanTests, wantsLanTests } from './discovery/run.ts'
 import { installClients } from './drivers/install.ts'
 import {
@@ -133,7 +131,6 @@ await runSuite<Options>(command, {
   namespaces: 'preferred',
   async prepare({ install }) {
     if (install) await installClients(print)
-    if (install && !hasAvahi()) installPackages(AVAHI_PACKAGES, print)
   },
   run,
 })

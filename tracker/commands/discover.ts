@@ -7,10 +7,9 @@ import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { parseMilliseconds } from '@skep/cli/options/values.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
-import type { DiscoveredCluster } from '../multicast/common/discovery-client.ts'
+import { type DiscoveredCluster, discoverClusters } from '../multicast/common/discovery-client.ts'
 import { listMulticastInterfaces } from '../multicast/common/links.ts'
 import { DISCOVER_COMMAND_OPTION_KEYS, OPTION_TABLE } from '../multicast/common/options.ts'
-import { discoverTrackers } from '../multicast/discovery/discover.ts'
 
 /** Default of `--timeout`. It outlasts a leader election, during which no multicast sidecar responds. */
 const DEFAULT_DISCOVERY_TIMEOUT = '5s'
@@ -41,7 +40,7 @@ export async function discoverCommand(args: string[]): Promise<number> {
     return UNAVAILABLE
   }
   let reason = `no tracker responded on ${names}`
-  const found = await discoverTrackers(links, config, timeoutMs).catch((error: Error) => {
+  const found = await discoverClusters(links, config, timeoutMs).catch((error: Error) => {
     reason = `cannot send on ${names}: ${error.message}`
     return []
   })
@@ -56,8 +55,6 @@ export async function discoverCommand(args: string[]): Promise<number> {
 
 function formatCluster({ cluster, leader, leaderId, members, announceList }: DiscoveredCluster): string {
   const urls = announceList.map((tier) => `  ${tier.join('\n  ')}\n`).join('')
-  const names = members.join(', ')
-  if (cluster === '') return `tracker ${names}, found by DNS-SD\n${urls}`
   const leaderText = leaderId === 0 ? leader : `${leader} (ID ${leaderId})`
-  return `cluster ${cluster}: ${leader === '' ? `${names}, found by DNS-SD` : `leader ${leaderText}, members ${names}`}\n${urls}`
+  return `cluster ${cluster}: leader ${leaderText}, members ${members.join(', ')}\n${urls}`
 }

@@ -215,13 +215,6 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     default: 'anyone',
     description: "Who may register a torrent's name and size. The first registration wins.",
   },
-  lsd: {
-    flag: 'lsd',
-    group: 'cluster',
-    type: SWITCH,
-    default: false,
-    description: 'Let the multicast sidecar add peers found by Local Service Discovery (BEP 14).',
-  },
   passkeys: {
     flag: 'passkeys',
     group: 'cluster',

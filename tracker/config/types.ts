@@ -60,7 +60,6 @@ export type TrackerConfig = {
   readonly numwantMax: number
   readonly allowPrivate: 'auto' | 'on' | 'off'
   readonly publish: 'anyone' | 'token' | 'nobody'
-  readonly lsd: boolean
   readonly passkeys: 'off' | 'optional' | 'required'
   readonly allowListFile: string | null
   readonly denyListFile: string | null

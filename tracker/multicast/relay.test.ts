@@ -33,7 +33,6 @@ const LEADER_REPLICA_STATE: ReplicaState = {
   udpPort: 6969,
   httpPort: 8168,
   listenAddresses: ['0.0.0.0'],
-  isLsdEnabled: false,
   shortMemberId: 1,
 }
 

@@ -14,10 +14,8 @@ import type { MulticastConfig } from './common/options.ts'
 import { ClusterMessageBuilder } from './common/presence.ts'
 import { ReplicaStatePoller } from './common/replica-state.ts'
 import { SystemClocks } from './common/sockets.ts'
-import { MdnsAdvertiser } from './dns-sd/advertising.ts'
 import { RelayLoop } from './event-loop.ts'
 import { SidecarLock } from './lock.ts'
-import { LsdBridge } from './lsd/bridge.ts'
 import { createSidecarMetricsRegistry } from './metrics.ts'
 import { Relay } from './relay.ts'
 
@@ -38,8 +36,6 @@ export class Sidecar {
   private readonly replicaStatePoller: ReplicaStatePoller
   private readonly singleInstanceLock: SidecarLock
   private readonly relayLoop: RelayLoop
-  private readonly mdnsAdvertiser = new MdnsAdvertiser(this.eventCounts)
-  private readonly lsdBridge: LsdBridge
   private readonly stopWatchingInterfaces: () => void
   private readonly periodicAnnounceTimer: NodeJS.Timeout
   private announceToNewSidecarTimer: NodeJS.Timeout | undefined
@@ -62,11 +58,6 @@ export class Sidecar {
     )
     this.networkKeyWatcher.subscribe((keys) => {
       this.announcementEncryptionKeys = keys.map(deriveSidecarEncryptionKey)
-    })
-    this.lsdBridge = new LsdBridge({
-      replicaEndpoint: config.replica,
-      systemClocks: this.systemClocks,
-      eventCounts: this.eventCounts,
     })
     this.singleInstanceLock = new SidecarLock(config.replica)
     this.relayLoop = new RelayLoop((relay, error) => this.onRelayFailed(relay, error))
@@ -111,8 +102,7 @@ export class Sidecar {
     this.networkKeyWatcher.stop()
     this.healthServer?.close()
     this.healthServer?.closeAllConnections()
-    this.lsdBridge.stop()
-    await Promise.all([this.relayLoop.stop(), this.mdnsAdvertiser.stop()])
+    await this.relayLoop.stop()
     this.singleInstanceLock.release()
   }
 
@@ -152,8 +142,6 @@ export class Sidecar {
       }
     })
     this.relayLoop.replaceRelays(this.relays)
-    this.mdnsAdvertiser.updateAdvertisements(links, state)
-    this.lsdBridge.updateLsdSockets(links, state)
     for (const relay of this.relays) if (!before.includes(relay)) relay.announceAndProbeReplica()
     this.logReadinessChange()
   }

@@ -220,7 +220,6 @@ export const bootstrapSettingsOf = (config: TrackerConfig): Settings => ({
   numwantMax: config.numwantMax,
   allowPrivate: config.allowPrivate,
   publish: config.publish,
-  lsd: config.lsd,
   passkeys: config.passkeys,
 })
 

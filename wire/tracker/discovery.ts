@@ -98,10 +98,6 @@ const NAME_PATTERN = /^[\w.-]{1,63}$/
 const CLUSTER_ID_PATTERN = /^[0-9a-f]{32}$/
 const ANNOUNCE_URL_PATTERN = /^(udp|https?|wss?):\/\/[\w.:[\]-]{1,100}\/[\w./?=&%-]{0,100}$/
 
-export const isValidName = (text: string): boolean => NAME_PATTERN.test(text)
-export const isClusterId = (text: string): boolean => CLUSTER_ID_PATTERN.test(text)
-export const isAnnounceUrl = (text: string): boolean => ANNOUNCE_URL_PATTERN.test(text)
-
 /** Decodes a response. Returns null if it is invalid. */
 export function decodeDiscovered(
   bytes: Uint8Array,

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { after, test } from 'node:test'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
-import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
+import dnsPacket from 'dns-packet'
 import { newAddressPolicy } from '../address-policy.ts'
 import { type AnnounceContext, chooseSignerForTracker } from './announce.ts'
 import { TrackerRequestSigner } from './signer.ts'
@@ -148,11 +148,15 @@ async function startDnsServer(records: Readonly<Record<string, string>>): Promis
   await once(socket, 'listening')
   cleanups.push(async () => void socket.close())
   socket.on('message', (bytes, { address, port }) => {
-    const query = decodeDns(bytes)!
-    const { name } = query.questions[0]!
+    const query = dnsPacket.decode(bytes)
+    const { name } = query.questions![0]!
     const strings = [records[name] ?? 'v=spf1 -all']
-    const record = { name, type: 'TXT', strings, ttlSeconds: 60, flush: false } as const
-    socket.send(encodeDns({ ...query, response: true, answers: [record], additionals: [] }), port, address)
+    const record = { name, type: 'TXT', data: strings, ttl: 60 } as const
+    socket.send(
+      dnsPacket.encode({ ...query, type: 'response', answers: [record], additionals: [] }),
+      port,
+      address,
+    )
   })
   return `127.0.0.1:${socket.address().port}`
 }

@@ -1,13 +1,12 @@
 // Tests real clients that are given no tracker address on the LAN. Transmission and rtorrent use the
-// multicast group as their tracker. aria2 and libtorrent use `skep multicast --listen` on their own host. A
-// client that uses only local service discovery (BEP 14) is added by the sidecar. In each pair, the
-// downloader can learn of the seeder only through the cluster.
+// multicast group as their tracker. aria2 and libtorrent use `skep multicast --listen` on their own host.
+// In each pair, the downloader can learn of the seeder only through the cluster.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
-import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { hasContent } from '../drivers/pairs.ts'
@@ -16,18 +15,15 @@ import { type LanCluster, startListening } from './cluster.ts'
 
 const MULTICAST_ANNOUNCE_URL = 'udp://239.192.69.69:5556/announce'
 const LOOPBACK_ANNOUNCE_URL = 'udp://127.0.0.1:6969/announce'
-/** An announce URL at which no tracker listens. */
-const UNREACHABLE_TRACKER = 'http://127.0.0.1:9/announce'
 const PEER_PORT = 7001
 const CONTENT_BYTES = 4 << 20
 const SEEDER_TIMEOUT_MS = 120_000
 const DOWNLOAD_TIMEOUT_MS = 90_000
 
-type DiscoveryRoute = 'group' | 'listen' | 'bep14'
+type DiscoveryRoute = 'group' | 'listen'
 const ANNOUNCE_URL_BY_ROUTE: Readonly<Record<DiscoveryRoute, string>> = {
   group: MULTICAST_ANNOUNCE_URL,
   listen: LOOPBACK_ANNOUNCE_URL,
-  bep14: UNREACHABLE_TRACKER,
 }
 
 /**
@@ -38,7 +34,6 @@ const CLIENT_PAIRS: readonly (readonly [string, DiscoveryRoute, string, Discover
   ['transmission', 'group', 'rtorrent', 'group'],
   ['libtorrent', 'listen', 'aria2', 'listen'],
   ['aria2', 'listen', 'transmission', 'group'],
-  ['aria2', 'bep14', 'libtorrent', 'listen'],
 ]
 /** Number of hosts needed by all pairs. */
 export const PAIR_HOST_COUNT = 2 * CLIENT_PAIRS.length
@@ -94,15 +89,12 @@ async function runPair(
     return program
   }
   try {
-    if (seeder.route === 'bep14') await publishTorrent(lan, content)
     const first = await start(seeder, true)
     const { address4 } = lan.replicas[0]!.host
     await until(`${seeder.client.name} has announced to the cluster`, SEEDER_TIMEOUT_MS, async () => {
       if (first.ended() !== undefined) throw new Error(`${seeder.client.name} exited: ${first.ended()}`)
       const counts = await scrape(address4, 6969, content.infoHash)
-      // BEP 14 does not carry completion state, so such a seeder is counted as a leecher.
-      const count = seeder.route === 'bep14' ? counts?.leechers : counts?.seeders
-      return count !== undefined && count > 0
+      return counts !== undefined && counts.seeders > 0
     })
     await start(leecher, false)
     await until(`${leecher.client.name} downloads`, DOWNLOAD_TIMEOUT_MS, () =>
@@ -117,32 +109,10 @@ async function runPair(
 }
 
 /**
- * Publishes a torrent as not private. Publishing registers the caller as a seeder, so it announces `stopped`
- * afterwards.
- */
-async function publishTorrent(lan: LanCluster, { name, bytes, infoHash }: Content): Promise<void> {
-  const call = async (method: string, message: object): Promise<void> => {
-    const url = `http://${lan.replicas[0]!.host.address4}:8168/skep.tracker.v1.Tracker/${method}`
-    const peer = { infoHash: Buffer.from(infoHash).toString('hex'), peerId: '70'.repeat(20), port: 1 }
-    const headers = { 'content-type': 'application/json' }
-    const response = await fetch(url, {
-      method: 'POST',
-      headers,
-      body: JSON.stringify({ ...peer, ...message }),
-    })
-    if (!response.ok) throw new Error(`${method}: ${response.status} ${await response.text()}`)
-  }
-  await call('Publish', { name, sizeBytes: bytes })
-  await call('Announce', { event: 'stopped' })
-}
-
-/**
- * Returns a client's command line, with local service discovery enabled on the `bep14` route. On the `listen`
- * route libtorrent binds to all addresses, because it contacts a loopback tracker only from a loopback
- * socket.
+ * Returns a client's command line. On the `listen` route libtorrent binds to all addresses, because it
+ * contacts a loopback tracker only from a loopback socket.
  */
 const clientCommand = (client: Client, way: DiscoveryRoute, task: ClientTask): readonly string[] =>
   client.command(task).map((part) => {
-    if (way === 'bep14' && part === '--bt-enable-lpd=false') return '--bt-enable-lpd=true'
     return way === 'listen' && part.startsWith(`${task.host.address4}:`) ? `0.0.0.0:${task.port}` : part
   })

@@ -10,7 +10,6 @@ import {
   httpGet,
   startTracker,
   type Tracker,
-  trackerStats,
   waitForTrackerReady,
   writeNetworkKey,
 } from '@skep/testing/harness/tracker.ts'
@@ -22,7 +21,7 @@ const HTTP_PORT = 8168
 const REPLICA_PORT = 5560
 const HEALTH_PORT = 8170
 
-export type LanReplica = {
+type LanReplica = {
   readonly name: string
   readonly host: Host
   readonly tracker: Tracker
@@ -30,7 +29,7 @@ export type LanReplica = {
 }
 
 /** Returns the command line that runs `skep` on a host. */
-export const skepCommandOnHost = (host: Host, ...args: readonly string[]): string[] =>
+const skepCommandOnHost = (host: Host, ...args: readonly string[]): string[] =>
   skepCommand(args, { commandPrefix: host.enter })
 
 /** Starts `skep multicast --listen`, which gives clients on the host a local tracker address. */
@@ -59,9 +58,6 @@ export async function startListening(
 
 export type LanCluster = {
   readonly replicas: readonly LanReplica[]
-  startSidecar(replica: LanReplica): void
-  /** Returns a replica that is a follower. */
-  follower(): Promise<LanReplica>
   /** Waits until every replica serves and every sidecar has joined the group. */
   ready(): Promise<void>
   stop(): Promise<void>
@@ -107,16 +103,6 @@ export function startLanCluster(
   })
   return {
     replicas,
-    startSidecar: (replica) => {
-      replica.sidecar = sidecar(replica.name, replica.host)
-    },
-    follower: () =>
-      until('a replica becomes a follower', READY_TIMEOUT_MS, async () => {
-        const roles = await Promise.all(
-          replicas.map(({ tracker, host }) => trackerStats(tracker, host.address4)),
-        )
-        return replicas[roles.findIndex((stats) => stats?.role === 'follower')]
-      }),
     async ready() {
       await Promise.all(replicas.map(({ tracker, host }) => waitForTrackerReady(tracker, host.address4)))
       for (const { name, host } of replicas)

@@ -1,18 +1,29 @@
 // Tests `skep multicast --listen` over IPv4 and IPv6. One instance uses the cluster's multicast groups. The
-// other cannot reach them and must find the replicas by DNS-SD while the client waits.
+// other uses a group that responds only to discovery, and must switch to unicast while the client waits.
 
+import { createSocket } from 'node:dgram'
 import { join } from 'node:path'
-import type { Host } from '@skep/testing/harness/network.ts'
+import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
+import { encodeDiscovered } from '@skep/wire/tracker/discovery.ts'
 import { startListening } from './cluster.ts'
 
-const WRONG_GROUP_FLAGS = ['--group', '239.255.255.1:9', '--group6', '[ff15::9]:9']
+const DISCOVERY_ONLY_GROUP = '239.255.255.1'
+const WRONG_GROUP_FLAGS = ['--group', `${DISCOVERY_ONLY_GROUP}:9`, '--group6', '[ff15::9]:9']
 
-export async function testListenMode(host: Host, folder: string): Promise<void> {
+export async function testListenMode(host: Host, replica: Host, folder: string): Promise<void> {
+  const announceList = [
+    [`udp://${replica.address4}:6969/announce`, `udp://[${replica.address6}]:6969/announce`],
+  ]
+  const found = { announceList, cluster: '0'.repeat(32), leader: 'r0', leaderId: 1, members: [] }
+  const responder = createSocket('udp4', (query, { port, address }) =>
+    responder.send(encodeDiscovered(query.readUInt32BE(8), found), port, address),
+  )
+  responder.bind(9, () => responder.addMembership(DISCOVERY_ONLY_GROUP, HUB_IPV4_ADDRESS))
   const both = await startListening(host, join(folder, 'listen.log'), '127.0.0.1:6969,[::1]:6969')
-  const dnsSdOnly = await startListening(
+  const unicast = await startListening(
     host,
-    join(folder, 'listen-deaf.log'),
+    join(folder, 'listen-unicast.log'),
     '127.0.0.1:6970,[::1]:6970',
     ...WRONG_GROUP_FLAGS,
   )
@@ -22,7 +33,8 @@ export async function testListenMode(host: Host, folder: string): Promise<void> 
       ['127.0.0.1', '[::1]'].map((at) => announceToUrls(host, `udp://${at}:6969`, `udp://${at}:6970`)),
     )
   } finally {
-    await Promise.all([both.stop(), dnsSdOnly.stop()])
+    responder.close()
+    await Promise.all([both.stop(), unicast.stop()])
   }
 }
 

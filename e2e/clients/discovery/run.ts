@@ -1,15 +1,12 @@
 // LAN discovery tests against a two-replica cluster whose addresses are not configured anywhere. Real clients
-// find each other through the multicast group, and Avahi finds the replicas. All tests run concurrently.
+// find each other through the multicast group. All tests run concurrently.
 
 import { mkdirSync } from 'node:fs'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import type { Client } from '../drivers/programs.ts'
-import { hasAvahi } from './avahi.ts'
 import { PAIR_HOST_COUNT, planLanPairs } from './clients.ts'
 import { startLanCluster } from './cluster.ts'
-import { testDnsSd } from './dns-sd.ts'
 import { testListenMode } from './listen.ts'
 
 const REPLICA_COUNT = 2
@@ -26,7 +23,7 @@ export type LanTestOptions = {
   readonly folder: string
 }
 
-export const LAN_HOST_COUNT = REPLICA_COUNT + 2 + PAIR_HOST_COUNT
+export const LAN_HOST_COUNT = REPLICA_COUNT + 1 + PAIR_HOST_COUNT
 
 export async function runLanTests({
   clients,
@@ -39,16 +36,13 @@ export async function runLanTests({
   const startMs = performance.now()
   // Use short intervals, so that the first client to announce soon learns of the others.
   const intervals = ['--interval', '30s', '--interval-max', '60s', '--interval-min', '5s']
-  const lan = startLanCluster(folder, hosts.slice(0, REPLICA_COUNT), ['--lsd', 'on', ...intervals])
-  const avahiHost = hosts[REPLICA_COUNT]!
-  const others = hosts.slice(REPLICA_COUNT + 2)
+  const lan = startLanCluster(folder, hosts.slice(0, REPLICA_COUNT), intervals)
+  const others = hosts.slice(REPLICA_COUNT + 1)
   const parts = planLanPairs(lan, clients, others, folder)
   parts.push({
     name: 'loopback proxy for clients',
-    run: () => testListenMode(hosts[REPLICA_COUNT + 1]!, folder),
+    run: () => testListenMode(hosts[REPLICA_COUNT]!, hosts[0]!, folder),
   })
-  if (hasAvahi()) parts.push({ name: 'avahi', run: () => testDnsSd(lan, avahiHost, folder) })
-  else reportMissingPrerequisite('avahi', 'the DNS-SD test needs avahi-daemon, avahi-utils and dbus')
   try {
     await lan.ready()
     return await Promise.all(

@@ -40,13 +40,12 @@ export function settingsChangedByRequest({
   passkeys,
   ...request
 }: ChangeSettingsRequest): Partial<Settings> {
-  const { intervalSeconds, intervalMaxSeconds, numwantDefault, numwantMax, lsd } = request
+  const { intervalSeconds, intervalMaxSeconds, numwantDefault, numwantMax } = request
   return {
     ...(intervalSeconds !== undefined && { intervalSeconds }),
     ...(intervalMaxSeconds !== undefined && { intervalMaxSeconds }),
     ...(numwantDefault !== undefined && { numwantDefault }),
     ...(numwantMax !== undefined && { numwantMax }),
-    ...(lsd !== undefined && { lsd }),
     ...(allowPrivate !== undefined && { allowPrivate: settingFromProtoEnum('allowPrivate', allowPrivate) }),
     ...(publish !== undefined && { publish: settingFromProtoEnum('publish', publish) }),
     ...(passkeys !== undefined && { passkeys: settingFromProtoEnum('passkeys', passkeys) }),

@@ -37,7 +37,6 @@ const CONFIG_KEY_BY_SETTING_NAME = {
   'numwant-max': 'numwantMax',
   'allow-private-ips': 'allowPrivate',
   publish: 'publish',
-  lsd: 'lsd',
   passkeys: 'passkeys',
 } as const
 

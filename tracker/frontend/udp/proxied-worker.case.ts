@@ -14,7 +14,6 @@ import {
 import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../threads/producer.ts'
-import { LsdPeerFilter } from './filter/local-peers.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { createPacketFixture } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
@@ -112,8 +111,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonl
     maxAwaitingLeader: BATCH_SIZE,
     now,
   }
-  const lsdPeerFilter = new LsdPeerFilter(replica.store)
-  const loop = new WorkerLoop({ ...parts, ...more, lsdPeerFilter })
+  const loop = new WorkerLoop({ ...parts, ...more })
   const from = [127, 0, 0, 1]
   /** Delivers datagrams from a proxy at 127.0.0.1:9, runs one iteration and returns the responses. */
   const exchange = (...datagrams: Uint8Array[]): SentDatagram[] => {
@@ -173,7 +171,7 @@ export const withProxyV2LocalHeader = (request: Uint8Array): Uint8Array =>
 
 export const connectRequest = (transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'connect', transactionId })
-export const startedAnnounce = (connectionId: bigint, transactionId: number): Uint8Array =>
+export const startedAnnounce = (connectionId: bigint, transactionId: number, url = ''): Uint8Array =>
   encodeRequest({
     kind: 'announce',
     connectionId,
@@ -188,7 +186,7 @@ export const startedAnnounce = (connectionId: bigint, transactionId: number): Ui
     numWant: 10,
     peerId: hashFromNumber(transactionId),
     port: 1000 + transactionId,
-    urlData: new Uint8Array(0),
+    urlData: Buffer.from(url),
   })
 export const scrapeRequest = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })

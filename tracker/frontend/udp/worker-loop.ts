@@ -9,7 +9,6 @@ import { APPLIED, type OutcomeRing } from '../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { type SharedReplicaState, STOPPING } from '../../threads/state.ts'
 import { HeavySenderBacklog } from './filter/backlog.ts'
-import { isLsdDatagram, type LsdPeerFilter } from './filter/local-peers.ts'
 import type { SenderFilter } from './filter/sender-filter.ts'
 import type { WakeupCoalescer } from './poll-delay.ts'
 import { ACTION_ANNOUNCE, isEventAnnounce, looksLikeConnect } from './protocol/constants.ts'
@@ -25,7 +24,6 @@ import {
   DROPPED_SEND_BUFFER_FULL,
   EXPIRED_REQUESTS,
   LEADER_WAIT_TIMEOUTS,
-  LSD_PEERS_REJECTED,
   MULTICAST_BEFORE_LEADERSHIP,
   MULTICAST_DROPPED_BY_FOLLOWER,
   MULTICAST_FOR_OTHER_SHARD,
@@ -75,8 +73,6 @@ export type WorkerLoopOptions = {
   readonly coalescer: WakeupCoalescer
   /** Drops or defers datagrams by their sender. */
   readonly senderFilter?: SenderFilter
-  /** Admission check for peers found by Local Service Discovery. Needed only with a port for proxies. */
-  readonly lsdPeerFilter?: LsdPeerFilter
   readonly requestTimeoutMs: number
   /** Maximum number of requests queued per socket while there is no leader. */
   readonly maxAwaitingLeader: number
@@ -343,12 +339,11 @@ export class WorkerLoop {
   }
 
   private handleMulticast(socketState: SocketState, inbox: Inbox, i: number, since: number): void {
-    const { counts, lsdPeerFilter } = this.options
+    const { counts } = this.options
     const arrivedMs = inbox.arrivedMs(i)
     if (arrivedMs < since) counts[MULTICAST_BEFORE_LEADERSHIP]!++
     else if (this.isPastDeadline(arrivedMs)) counts[LEADER_WAIT_TIMEOUTS]!++
     else if (!this.isMulticastForThisShard(inbox, i)) counts[MULTICAST_FOR_OTHER_SHARD]!++
-    else if (lsdPeerFilter?.isRejectedLsdDatagram(inbox, i) === true) counts[LSD_PEERS_REJECTED]!++
     else {
       const { outbox } = socketState.socket
       if (outbox.queuedCount === outbox.slotCount) this.sendIfLeaseHeld(socketState, null)
@@ -367,8 +362,7 @@ export class WorkerLoop {
     const w = i * inbox.strideWords
     const hasInfoHash = inbox.words[w + 2] === ACTION_ANNOUNCE && inbox.lengths[i * 16 + 14]! >= 36
     if (hasInfoHash) return queue.servesTorrent(inbox.words, w + 4)
-    // A sidecar sends its requests for LSD peers to its own replica only.
-    return queue.isLowestLiveShard || isLsdDatagram(inbox, i)
+    return queue.isLowestLiveShard
   }
 
   /** Serves or drops the queued multicast requests once there is a leader again. */

@@ -14,7 +14,6 @@ import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { monotonicMs, SharedReplicaState, STOPPING } from '../../threads/state.ts'
-import { LsdPeerFilter } from './filter/local-peers.ts'
 import { SenderFilter } from './filter/sender-filter.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { ForwardedRequests } from './protocol/forwarded.ts'
@@ -102,7 +101,6 @@ function createWorkerLoop(
     counts,
     coalescer,
     senderFilter,
-    lsdPeerFilter: new LsdPeerFilter(store),
     requestTimeoutMs: limits.requestTimeoutMs,
     maxAwaitingLeader: limits.maxAwaitingLeader,
     now: monotonicMs,

@@ -23,19 +23,16 @@ type MulticastGroups = { readonly group: Endpoint | null; readonly group6: Endpo
 
 /**
  * Sends a discovery query on each network interface in `links` and returns one result per cluster, possibly
- * none. Stops shortly after the first response, at `timeoutMs`, or when `signal` aborts. Rejects if no
- * interface can send.
+ * none. Stops shortly after the first response or at `timeoutMs`. Rejects if no interface can send.
  */
-export async function discoverClustersByMulticast(
+export async function discoverClusters(
   links: readonly NetworkInterface[],
   groups: MulticastGroups,
   timeoutMs: number,
-  signal = new AbortController().signal,
 ): Promise<DiscoveredCluster[]> {
   const query = encodeDiscoveryQuery(randomInt(2 ** 32))
   const found = new Map<string, DiscoveredCluster>()
   const first = new AbortController()
-  const stop = AbortSignal.any([first.signal, signal])
   const onResponse = (bytes: Uint8Array, from: string): void => {
     const response = decodeDiscovered(bytes)
     if (response === null || response.transaction !== new DataView(query.buffer).getUint32(8)) return
@@ -61,9 +58,11 @@ export async function discoverClustersByMulticast(
     if (sockets.length === 0)
       throw failure?.reason ?? new Error('no network interface has an IP address for multicast')
     const until = performance.now() + timeoutMs
-    for (let left = timeoutMs; left > 0 && !stop.aborted; left = until - performance.now()) {
+    for (let left = timeoutMs; left > 0 && !first.signal.aborted; left = until - performance.now()) {
       for (const { socket, group } of sockets) socket.send(query, group.port, group.host, () => {})
-      await wait(Math.min(QUERY_RETRANSMIT_INTERVAL_MS, left), undefined, { signal: stop }).catch(() => {})
+      await wait(Math.min(QUERY_RETRANSMIT_INTERVAL_MS, left), undefined, { signal: first.signal }).catch(
+        () => {},
+      )
     }
     if (found.size > 0) await wait(WAIT_FOR_OTHER_CLUSTERS_MS)
   } finally {

@@ -22,8 +22,6 @@ export type ReplicaState = {
   readonly httpPort: number
   /** Listen addresses. 0.0.0.0 and :: mean all addresses of that family. */
   readonly listenAddresses: readonly string[]
-  /** True if the cluster accepts peers from Local Service Discovery (BEP 14). */
-  readonly isLsdEnabled: boolean
 }
 
 /** Interval between status requests to the replica while its state is known. */
@@ -122,7 +120,6 @@ function replicaStateFromStatus({
   udpPort,
   httpPort,
   hosts: listenAddresses,
-  lsd: isLsdEnabled,
 }: StatusResponse): ReplicaState | string {
   if (raft === undefined) return `the replica is not a cluster member yet: ${bootstrapPendingReason}`
   if (raft.removed !== '') return `the replica was removed from its cluster: ${raft.removed}`
@@ -139,6 +136,5 @@ function replicaStateFromStatus({
     udpPort,
     httpPort,
     listenAddresses,
-    isLsdEnabled,
   }
 }

@@ -109,17 +109,6 @@ export function openMulticastBatchSocket(
   group: Endpoint,
   maxResponseBytes: number,
 ): BatchSocket {
-  const fd = openMulticastSocketFd(link, group, 1)
-  const family = group.host.includes(':') ? 6 : 4
-  const boxes = { maxBatchSize: DATAGRAMS_PER_SYSCALL, maxResponseBytes }
-  return new BatchSocket(fd, family, group.port, { onReceivedDatagrams: true, onSentDatagrams: false }, boxes)
-}
-
-/**
- * Opens a socket that has joined a multicast group on one interface, and returns its file descriptor. `hops`
- * is the TTL of outgoing datagrams.
- */
-export function openMulticastSocketFd(link: NetworkInterface, group: Endpoint, hops: number): number {
   const family = group.host.includes(':') ? 6 : 4
   const builder = new SocketBuilder(family, `group ${group.host} on ${link.name}`)
   // Other processes on this machine may join the multicast group too. Each gets every datagram.
@@ -131,8 +120,8 @@ export function openMulticastSocketFd(link: NetworkInterface, group: Endpoint, h
     // The IPv4 options take a struct ip_mreqn: group address, local address and interface index.
     const address = new Int32Array(parseIPv4(group.host)!.buffer)[0]!
     builder.setOption(IPPROTO_IP, IP_MULTICAST_ALL, 'IP_MULTICAST_ALL', 0)
-    builder.setOption(IPPROTO_IP, IP_TTL, 'IP_TTL', hops)
-    builder.setOption(IPPROTO_IP, IP_MULTICAST_TTL, 'IP_MULTICAST_TTL', hops)
+    builder.setOption(IPPROTO_IP, IP_TTL, 'IP_TTL', 1)
+    builder.setOption(IPPROTO_IP, IP_MULTICAST_TTL, 'IP_MULTICAST_TTL', 1)
     builder.setOption(IPPROTO_IP, IP_MULTICAST_IF, 'IP_MULTICAST_IF', 0, 0, link.index)
     builder.setOption(IPPROTO_IP, IP_ADD_MEMBERSHIP, 'IP_ADD_MEMBERSHIP', address, 0, link.index)
   } else {
@@ -140,13 +129,20 @@ export function openMulticastSocketFd(link: NetworkInterface, group: Endpoint, h
     const address = new Int32Array(parseIPv6(group.host)!.buffer)
     builder.setOption(IPPROTO_IPV6, IPV6_V6ONLY, 'IPV6_V6ONLY', 1)
     builder.setOption(IPPROTO_IPV6, IPV6_MULTICAST_ALL, 'IPV6_MULTICAST_ALL', 0)
-    builder.setOption(IPPROTO_IPV6, IPV6_UNICAST_HOPS, 'IPV6_UNICAST_HOPS', hops)
-    builder.setOption(IPPROTO_IPV6, IPV6_MULTICAST_HOPS, 'IPV6_MULTICAST_HOPS', hops)
+    builder.setOption(IPPROTO_IPV6, IPV6_UNICAST_HOPS, 'IPV6_UNICAST_HOPS', 1)
+    builder.setOption(IPPROTO_IPV6, IPV6_MULTICAST_HOPS, 'IPV6_MULTICAST_HOPS', 1)
     builder.setOption(IPPROTO_IPV6, IPV6_MULTICAST_IF, 'IPV6_MULTICAST_IF', link.index)
     builder.setOption(IPPROTO_IPV6, IPV6_JOIN_GROUP, 'IPV6_JOIN_GROUP', ...address, link.index)
   }
   builder.bind(family, group)
-  return builder.fd
+  const boxes = { maxBatchSize: DATAGRAMS_PER_SYSCALL, maxResponseBytes }
+  return new BatchSocket(
+    builder.fd,
+    family,
+    group.port,
+    { onReceivedDatagrams: true, onSentDatagrams: false },
+    boxes,
+  )
 }
 
 /** Opens a socket whose outgoing datagrams all go to the replica's proxy port. */

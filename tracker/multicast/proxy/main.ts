@@ -7,10 +7,9 @@ import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import type { Logger } from '@skep/cli/log.ts'
 import { type Endpoint, formatEndpoint, parseEndpoint } from '@skep/cli/options/values.ts'
-import { openQuerySocket } from '../common/discovery-client.ts'
+import { discoverClusters, openQuerySocket } from '../common/discovery-client.ts'
 import { groupsForInterfaceFamilies, type NetworkInterface, watchNetworkInterfaces } from '../common/links.ts'
 import type { MulticastConfig } from '../common/options.ts'
-import { discoverTrackers } from '../discovery/discover.ts'
 import { LoopbackProxy, type OutgoingDatagram } from './loopback-proxy.ts'
 
 const RETRANSMIT_CHECK_INTERVAL_MS = 250
@@ -117,7 +116,7 @@ class LoopbackListener {
 
   private async discoverUnicastTracker(now: number): Promise<void> {
     this.lastDiscoveryMs = now
-    const found = await discoverTrackers(this.networkInterfaces, this.options, DISCOVERY_TIMEOUT_MS).catch(
+    const found = await discoverClusters(this.networkInterfaces, this.options, DISCOVERY_TIMEOUT_MS).catch(
       () => [],
     )
     const v6 = this.listenEndpoint.host.includes(':')

@@ -153,7 +153,6 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
     version: sources.version,
     uptimeSeconds: process.uptime(),
     state: protobufServingStateOf(sharedServingState.state),
-    lsd: store.settings.lsd,
     passkeys: toSettingsMessage(store.settings).passkeys,
     raft: {
       clusterId: status.clusterId,

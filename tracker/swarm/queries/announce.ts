@@ -6,13 +6,12 @@
 import { Accounts, readDownloadedBytes, readUploadedBytes } from '../accounting/accounts.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
-import { isOnAllowList, isTorrentAllowed } from '../table/access.ts'
+import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
 import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
-import { PUBLISHED_PUBLIC, publicationStatusOf, UNPUBLISHED } from '../table/publications.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
 import { PeerSelector } from './peer-selection.ts'
 
@@ -173,35 +172,6 @@ export class Announcer {
       this.controlWords[CTRL_ACCESS_LISTS_OFFSET + 1] !== 0 &&
       !isTorrentAllowed(this.store, words, at + CHANGE_INFO_HASH_OFFSET)
     )
-  }
-
-  /**
-   * True if this change record may add, keep or remove a peer that was found by Local Service Discovery (BEP
-   * 14). The torrent must be published as not private, or be unpublished and on the allow list. Returns false
-   * if a peer has announced itself from the same address and port.
-   */
-  acceptsLsdPeer(words: Int32Array, at: number): boolean {
-    const s = this.store
-    const leaving = (words[at]! & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
-    for (let attempts = 0; attempts < MAX_SEQLOCK_READ_ATTEMPTS; attempts++) {
-      const k = s.findTorrentOffset(words, at + CHANGE_INFO_HASH_OFFSET)
-      if (k < 0) return !leaving && isOnAllowList(s, words, at + CHANGE_INFO_HASH_OFFSET)
-      if (!this.beginSeqlockRead(k)) continue
-      const kind = publicationStatusOf(s, k)
-      this.locateClientInSwarm(k, words, at)
-      const family = (words[at]! & IPV6_FLAG) === 0 ? s.peers4 : s.peers6
-      const own =
-        this.clientPeerSlot < 0
-          ? !leaving
-          : identityTagOf(family, this.clientPeerSlot) === words[at + CHANGE_IDENTITY_TAG_OFFSET]
-      if (!this.validateSeqlockRead(k)) continue
-      return (
-        own &&
-        (kind === PUBLISHED_PUBLIC ||
-          (kind === UNPUBLISHED && isOnAllowList(s, words, at + CHANGE_INFO_HASH_OFFSET)))
-      )
-    }
-    return false
   }
 
   /**

@@ -49,10 +49,6 @@ export function isTorrentAllowed(store: Store, words: Int32Array, at: number): b
   return true // The lists kept changing. The state machine checks them again at commit.
 }
 
-/** True if the allow list is active and permits the info_hash at words[at]. */
-export const isOnAllowList = (store: Store, words: Int32Array, at: number): boolean =>
-  (store.controlWords[ACTIVE_LISTS_MASK_OFFSET]! & ALLOW_LIST) !== 0 && isTorrentAllowed(store, words, at)
-
 export const accessListStatus = (store: Store, list: AccessList) => ({
   active: (store.controlWords[ACTIVE_LISTS_MASK_OFFSET]! & list) !== 0,
   entries: store.controlWords[ENTRY_COUNTS_BASE_OFFSET + list]!,

@@ -190,27 +190,6 @@ function copyBlockBeforeWrite(store: Store, number: number): void {
     )
 }
 
-/** Result of `publicationStatusOf`: no metadata has been published for the torrent. */
-export const UNPUBLISHED = 0
-export const PUBLISHED_PUBLIC = 1
-const PUBLISHED_PRIVATE = 2
-
-/**
- * Returns whether torrent `k` is PUBLISHED_PUBLIC, PUBLISHED_PRIVATE (BEP 27) or UNPUBLISHED. The result is
- * valid only if the torrent's seqlock sequence did not change during the call.
- */
-export function publicationStatusOf(store: Store, k: number): number {
-  const word =
-    store.publicationBlocks[
-      (store.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET]! - 1) * TORRENT_RECORD_WORDS + 1
-    ]
-  return word === undefined
-    ? UNPUBLISHED
-    : (word & PRIVATE_TORRENT_FLAG) === 0
-      ? PUBLISHED_PUBLIC
-      : PUBLISHED_PRIVATE
-}
-
 /** Copies a publication into a table that has no readers yet (tracker/swarm/machine/copy.ts). */
 export function copyPublication(from: Store, k: number, to: Store, at: number): void {
   const read = readPublication(from, k)

@@ -109,14 +109,14 @@ test('updates settings individually and ignores an invalid update', () => {
   assert.equal(validateSettings(DEFAULT_SETTINGS), null)
 })
 
-test('ignores the `publish` and `lsd` settings until the cluster is raised to version 3', () => {
+test('ignores the `publish` setting until the cluster is raised to version 3', () => {
   const w = createBootstrappedTable()
-  const change = settingsEntry({ publish: 'token', lsd: true, intervalSeconds: 900 })
+  const change = settingsEntry({ publish: 'token', intervalSeconds: 900 })
   w.apply.apply(change)
   assert.deepEqual(w.store.settings, { ...DEFAULT_SETTINGS, intervalSeconds: 900 })
   w.apply.apply(clusterVersionEntry(3, [1, 2, 3, 4]))
   w.apply.apply(change)
-  assert.deepEqual([w.store.settings.publish, w.store.settings.lsd], ['token', true])
+  assert.equal(w.store.settings.publish, 'token')
   assert.match(
     validateSettings({ ...DEFAULT_SETTINGS, publish: 'all' as 'token' })!,
     /anyone, token or nobody/,

@@ -24,10 +24,6 @@ export type Settings = {
   /** Who may publish torrent metadata. Requires cluster version 3. */
   readonly publish: 'anyone' | 'token' | 'nobody'
   /**
-   * If true, peers found by Local Service Discovery (BEP 14) are added to swarms. Requires cluster version 3.
-   */
-  readonly lsd: boolean
-  /**
    * The passkey mode. `off` ignores passkeys, `optional` checks them and accounts their traffic if present,
    * and `required` rejects clients without one. Requires cluster version 4.
    */
@@ -41,7 +37,6 @@ export const DEFAULT_SETTINGS: Settings = {
   numwantMax: 200,
   allowPrivate: 'auto',
   publish: 'anyone',
-  lsd: false,
   passkeys: 'off',
 }
 
@@ -67,7 +62,7 @@ const settingsToWords = (settings: Settings): number[] => [
   settings.numwantMax,
   ALLOW_PRIVATE_IP_MODES.indexOf(settings.allowPrivate),
   PUBLISH_MODES.indexOf(settings.publish),
-  settings.lsd ? 1 : 0,
+  0, // Unused. Backups store these words, so the next one must keep its position.
   PASSKEY_MODES.indexOf(settings.passkeys),
 ]
 
@@ -78,7 +73,6 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
   numwantMax: words[at + 3]!,
   allowPrivate: ALLOW_PRIVATE_IP_MODES[words[at + 4]!] ?? 'auto',
   publish: PUBLISH_MODES[words[at + 5]!] ?? 'anyone',
-  lsd: words[at + 6] === 1,
   passkeys: PASSKEY_MODES[words[at + 7]!] ?? 'off',
 })
 
@@ -88,7 +82,7 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
  */
 export const withUnsupportedSettingsReset = <S extends Partial<Settings>>(level: number, settings: S): S => ({
   ...settings,
-  ...(level < 3 ? { publish: DEFAULT_SETTINGS.publish, lsd: DEFAULT_SETTINGS.lsd } : {}),
+  ...(level < 3 ? { publish: DEFAULT_SETTINGS.publish } : {}),
   ...(level < 4 ? { passkeys: DEFAULT_SETTINGS.passkeys } : {}),
 })
 
@@ -107,7 +101,6 @@ export function validateSettings(settings: Settings): string | null {
   if (!ALLOW_PRIVATE_IP_MODES.includes(settings.allowPrivate)) return 'allowPrivate must be auto, on or off'
   if (!PUBLISH_MODES.includes(settings.publish)) return 'publish must be anyone, token or nobody'
   if (!PASSKEY_MODES.includes(settings.passkeys)) return 'passkeys must be off, optional or required'
-  if (typeof settings.lsd !== 'boolean') return 'lsd must be true or false'
   return null
 }
 

@@ -251,7 +251,6 @@ export function formatSettingsTable(settings: Settings): string {
     ['numwant-max', String(settings.numwantMax)],
     ['allow-private-ips', AllowPrivateIps[settings.allowPrivateIps].toLowerCase()],
     ['publish', Publishers[settings.publish].toLowerCase()],
-    ['lsd', settings.lsd ? 'on' : 'off'],
     ['passkeys', PasskeyMode[settings.passkeys]?.toLowerCase() ?? '-'],
   ])
 }

@@ -4,7 +4,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { addCredentialEntry } from '../../../swarm/credentials/credential-entry.ts'
+import { findCredentialByName, readSigningKeys } from '../../../swarm/credentials/credentials.ts'
+import { clusterVersionEntry, settingsEntry } from '../../../swarm/entries/entry.ts'
+import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../../threads/state.ts'
+import { encodePasskey } from '../../auth/passkey.ts'
 import {
   connectionIdOf,
   connectRequest,
@@ -210,4 +215,37 @@ test('rejects a bogon client address behind a proxy', () => {
     4,
   )
   assert.equal(refused.kind, 'error')
+})
+
+test('with required passkeys, accepts a multicast announce only if it has a passkey', () => {
+  const w = createProxiedWorker()
+  const initialSigningKeyBytes = new Uint8Array(64).fill(3)
+  w.replica.applyEntry(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
+  w.replica.applyEntry(
+    addCredentialEntry({
+      kind: 'passkey',
+      name: 'ada',
+      createdAtSeconds: 1,
+      proposalId: 1,
+      initialSigningKeyBytes,
+    }),
+  )
+  w.replica.applyEntry(settingsEntry({ passkeys: 'required' }))
+  w.clock[0]! += 1000
+  const { generation: keyGeneration, signingKey } = readSigningKeys(w.replica.store)
+  const { number } = findCredentialByName(w.replica.store, 'passkey', 'ada')!
+  const passkey = encodePasskey({
+    signingKey: signingKey!,
+    keyGeneration,
+    number,
+    expirySeconds: 0,
+    infoHash: null,
+  })
+  const connectionId = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(1))))
+  const announce = (url: string): string => {
+    const sent = w.exchange(multicastRequest(startedAnnounce(connectionId, 2, url), w.clock[0]!))
+    return describeSppResponses([...sent, ...w.commit()]).join()
+  }
+  assert.match(announce('/announce'), /error 2$/)
+  assert.match(announce(`/announce?t=${passkey}`), /announce 2$/)
 })

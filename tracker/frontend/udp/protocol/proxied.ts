@@ -251,18 +251,6 @@ export class ProxiedPort {
   }
 }
 
-/**
- * True if the proxy header of datagram `i` names this address (four 32-bit words) and port as its original
- * destination. Works only on the proxy port's inboxes.
- */
-export function wasSentTo(inbox: Inbox, i: number, address: Int32Array, port: number): boolean {
-  const route = i * PROXY_ROUTE_WORDS
-  if ((inbox.proxyRoutes[route + ROUTE_DEST_PORT_WORD_OFFSET]! & 0xffff) !== port) return false
-  for (let w = 0; w < 4; w++)
-    if (inbox.proxyRoutes[route + ROUTE_DEST_IP_WORD_OFFSET + w] !== address[w]) return false
-  return true
-}
-
 /** Copies byte by byte, because a subarray would allocate an object per datagram. */
 function copyBytes(source: Uint8Array, from: number, target: Uint8Array, to: number, length: number): void {
   for (let i = 0; i < length; i++) target[to + i] = source[from + i]!

@@ -49,7 +49,6 @@ export const UDP_COUNTER_HELP = {
     'Datagrams to the multicast group while another replica is the leader, which responds to them (dropped)',
   multicastStale:
     'Datagrams to the multicast group that arrived before this replica became leader. Dropped, because the previous leader may have responded',
-  lsdRefused: 'Requests for peers found by Local Service Discovery (BEP 14) that may not be added (dropped)',
   deniedNetwork: 'Datagrams from denied networks (dropped)',
   deprioritized: 'Datagrams from heavy senders that were deferred until other clients had been served',
   backlogDropped:
@@ -110,7 +109,6 @@ export const FROM_UNTRUSTED_PROXY = COUNTER_INDEX.proxiedUntrusted
 export const MALFORMED_PROXY_HEADERS = COUNTER_INDEX.proxiedMalformed
 export const MULTICAST_DROPPED_BY_FOLLOWER = COUNTER_INDEX.multicastNotLeader
 export const MULTICAST_BEFORE_LEADERSHIP = COUNTER_INDEX.multicastStale
-export const LSD_PEERS_REJECTED = COUNTER_INDEX.lsdRefused
 export const DENIED_NETWORK = COUNTER_INDEX.deniedNetwork
 export const HEAVY_SENDER_DEFERRED = COUNTER_INDEX.deprioritized
 export const HEAVY_SENDER_DROPPED = COUNTER_INDEX.backlogDropped

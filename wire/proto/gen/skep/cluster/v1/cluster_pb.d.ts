@@ -134,14 +134,6 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
   hosts: string[];
 
   /**
-   * The `lsd` setting: the multicast sidecar adds the peers that it finds by Local Service Discovery (BEP
-   * 14).
-   *
-   * @generated from field: bool lsd = 18;
-   */
-  lsd: boolean;
-
-  /**
    * The `passkeys` setting. Unspecified before bootstrap.
    *
    * @generated from field: skep.cluster.v1.PasskeyMode passkeys = 19;
@@ -834,13 +826,6 @@ export declare type Settings = Message<"skep.cluster.v1.Settings"> & {
   publish: Publishers;
 
   /**
-   * The multicast sidecar adds the peers that it finds by Local Service Discovery (BEP 14).
-   *
-   * @generated from field: bool lsd = 7;
-   */
-  lsd: boolean;
-
-  /**
    * @generated from field: skep.cluster.v1.PasskeyMode passkeys = 8;
    */
   passkeys: PasskeyMode;
@@ -915,11 +900,6 @@ export declare type ChangeSettingsRequest = Message<"skep.cluster.v1.ChangeSetti
    * @generated from field: optional skep.cluster.v1.Publishers publish = 6;
    */
   publish?: Publishers | undefined;
-
-  /**
-   * @generated from field: optional bool lsd = 7;
-   */
-  lsd?: boolean | undefined;
 
   /**
    * @generated from field: optional skep.cluster.v1.PasskeyMode passkeys = 8;
