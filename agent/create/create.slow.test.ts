@@ -8,8 +8,8 @@ import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync 
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { installLibtorrent } from '@skep/testing/tools/packages.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import { HashPool } from '../storage/hashing/pool.ts'
@@ -17,17 +17,6 @@ import { createTorrent } from './create.ts'
 
 const RANDOM_FOLDER_COUNT = 12
 const FILE_SIZES_BYTES = [0, 1, 5000, 16_384, 16_385, 65_536, 100_000, 1_048_576, 3_000_001]
-
-const LIBTORRENT_SCRIPT = `
-import os, sys
-import libtorrent as lt
-path = sys.argv[1]
-for flags in (lt.create_torrent.v2_only, 0):
-    made = lt.create_torrent(lt.list_files(path), 0, flags)
-    lt.set_piece_hashes(made, os.path.dirname(path))
-    hashes = lt.torrent_info(made.generate()).info_hashes()
-    print(hashes.v1, hashes.v2)
-`
 
 /**
  * Creates random files with names that sort the same in v1 and v2 order. See
@@ -51,7 +40,7 @@ test('produces the same info-hashes as libtorrent and mktorrent', async (t: Test
     await hashPool.close()
     rmSync(baseDir, { recursive: true, force: true })
   })
-  const env = { ...process.env, PYTHONPATH: await installLibtorrent() }
+  await Libtorrent.install()
   const random = new Random(5)
   const create = async (path: string, version: 'v1' | 'v2' | 'hybrid', pieceLengthBytes?: number) => {
     const done = await createTorrent({ path, version, hashPool, pieceLengthBytes })
@@ -62,11 +51,11 @@ test('produces the same info-hashes as libtorrent and mktorrent', async (t: Test
     const path = join(baseDir, `folder${i}`)
     mkdirSync(path)
     writeRandomFiles(path, random)
-    const output = spawnSync('python3', ['-c', LIBTORRENT_SCRIPT, path], { env, encoding: 'utf8' })
-    const [v2, hybrid] = [await create(path, 'v2'), await create(path, 'hybrid')]
-    const actual = [`${'0'.repeat(40)} ${v2.infoHashV2!.toHex()}`]
-    actual.push(`${hybrid.infoHashV1!.toHex()} ${hybrid.infoHashV2!.toHex()}`)
-    assert.deepEqual(output.stdout.trim().split('\n'), actual, `${path}: ${output.stderr}`)
+    for (const version of ['v2', 'hybrid'] as const) {
+      const { v1, v2 } = Libtorrent.createTorrent({ path, torrentPath: `${path}.torrent`, version })
+      const { infoHashV1, infoHashV2 } = await create(path, version)
+      assert.deepEqual([infoHashV1?.toHex() ?? null, infoHashV2!.toHex()], [v1, v2], path)
+    }
 
     // Clear the executable bits before comparing info-hashes, because mktorrent does not record them.
     spawnSync('chmod', ['-R', '-x+X', path])

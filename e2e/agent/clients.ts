@@ -2,12 +2,12 @@
 // .torrent file and from a magnet link. v2 and hybrid torrents (BEP 52) are tested with libtorrent. Peers
 // find each other only through the tracker.
 
-import { spawnSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { type Content, makeContent } from '@skep/testing/harness/torrent.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
-import { type Client, LIBTORRENT_DIR_VARIABLE } from '../clients/drivers/programs.ts'
+import type { Client } from '../clients/drivers/programs.ts'
 import { type Fixture, type SharedTorrent, TRACKER_URL } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
@@ -73,25 +73,23 @@ const clientScenarios = (client: Client): Scenario[] =>
     }),
   )
 
-type CreatedTorrent = { readonly infoHash: string; readonly magnet: string }
-
 /** Creates the torrent with libtorrent, so that the agent is tested on metainfo that it did not write. */
 async function createWithLibtorrent(
   fixture: Fixture,
-  version: string,
+  version: 'v2' | 'hybrid',
 ): Promise<SharedTorrent & { readonly magnet: string }> {
   const [name, folder] = ['content', join(fixture.folder, 'whole')]
   mkdirSync(folder)
   const content = await makeContent(join(folder, name), name, CONTENT_BYTES, fixture.seed)
   const torrentPath = join(fixture.folder, 'content.torrent')
-  const script = join(import.meta.dirname, 'libtorrent-peer.py')
-  const done = spawnSync('python3', [script, 'make', version, join(folder, name), torrentPath, TRACKER_URL], {
-    encoding: 'utf8',
-    env: { ...process.env, PYTHONPATH: process.env[LIBTORRENT_DIR_VARIABLE] },
+  const { v1, v2, magnet } = Libtorrent.createTorrent({
+    path: join(folder, name),
+    torrentPath,
+    version,
+    pieceBytes: 256 * 1024,
+    tracker: TRACKER_URL,
   })
-  if (done.status !== 0) throw new Error(`libtorrent could not create the torrent: ${done.stderr}`)
-  const { infoHash, magnet } = JSON.parse(done.stdout) as CreatedTorrent
-  return { ...content, infoHash: Uint8Array.fromHex(infoHash), torrentPath, folder, magnet }
+  return { ...content, infoHash: Uint8Array.fromHex(v1 ?? v2.slice(0, 40)), torrentPath, folder, magnet }
 }
 
 const versionScenarios = (version: 'v2' | 'hybrid'): Scenario[] =>

@@ -12,38 +12,36 @@ import {
   startTestAgent,
   waitForTorrent as untilRow,
 } from '@skep/agent/running-agent.case.ts'
+import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { hasProgram, logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
-import { until } from '@skep/testing/harness/wait.ts'
-import { installLibtorrent } from '@skep/testing/tools/packages.ts'
+import { hasProgram } from '@skep/testing/harness/processes.ts'
 
 const HOST = '127.0.0.1'
-const TIMEOUT_MS = 60_000
 const CONTENT_BYTES = 300_000
 const skip = hasProgram('python3') ? false : 'python3: not installed'
 
+/** Starts libtorrent and resolves once it has the complete torrent. */
 async function startLibtorrent(
   t: TestContext,
-  home: string,
-  address: string,
-  extraArgs: readonly string[],
-): Promise<Program> {
-  const script = join(import.meta.dirname, '../clients/drivers/libtorrent-dht.py')
-  const env = { ...process.env, PYTHONPATH: await installLibtorrent() }
-  const program = startProgram(['python3', '-u', script, home, address, ...extraArgs], {
-    log: join(home, 'libtorrent.log'),
-    env,
-  })
-  t.after(() => program.stop())
-  return program
+  folder: string,
+  listen: string,
+  source: string,
+  bootstrapNode = '',
+): Promise<void> {
+  await Libtorrent.install()
+  const settings = {
+    enable_dht: true,
+    dht_bootstrap_nodes: bootstrapNode,
+    dht_restrict_routing_ips: false,
+    dht_restrict_search_ips: false,
+  }
+  const client = new Libtorrent(
+    { folder, listen, sources: [source], settings, peer: 'dht' },
+    join(folder, 'libtorrent.log'),
+  )
+  t.after(() => client.program.stop())
+  await client.waitUntilComplete()
 }
-
-const waitForLog = (program: Program, text: string): Promise<true> =>
-  until(`libtorrent says '${text}'`, TIMEOUT_MS, () => {
-    if (readFileSync(program.log, 'utf8').includes(text)) return true
-    if (program.ended() === undefined) return undefined
-    throw new Error(`libtorrent ended: ${logTail(program.log)}`)
-  })
 
 test('libtorrent finds a seeding agent through the DHT, bootstrapping from a second agent', {
   skip,
@@ -56,9 +54,7 @@ test('libtorrent finds a seeding agent through the DHT, bootstrapping from a sec
   const path = join(here, 'files/content')
   writeFileSync(path, data)
   const { magnet } = await seeder.client.request({ command: 'publish', path, version: 'v1' })
-  const leecher = await startLibtorrent(t, there, `${HOST}:${port}`, [bootstrapNode.peer, magnet])
-  await waitForLog(leecher, '\nfinished')
-  await waitForLog(leecher, 'torrent_finished')
+  await startLibtorrent(t, there, `${HOST}:${port}`, magnet, bootstrapNode.peer)
   assert.ok(readFileSync(join(there, 'content')).equals(data))
 })
 
@@ -78,8 +74,7 @@ test('an agent finds a seeding libtorrent through the DHT, bootstrapping from li
   copyFileSync(path, join(here, 'content'))
 
   const address = `${HOST}:${port}`
-  const seeder = await startLibtorrent(t, here, address, ['-', join(here, 'content.torrent')])
-  await waitForLog(seeder, '\nfinished')
+  await startLibtorrent(t, here, address, join(here, 'content.torrent'))
   const leecher = await startTestAgent(there, { dht: 'fallback', dhtBootstrap: [address] })
   await leecher.client.request({ command: 'add', source: { kind: 'torrent', torrent } })
   await untilRow(leecher.client, isSeeding)

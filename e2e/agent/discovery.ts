@@ -87,7 +87,7 @@ const dhtOnlyScenario: Scenario = {
   async run(fixture) {
     const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES, [UNREACHABLE_TRACKER])
     const node = `${fixture.hosts[2]!.address4}:7001`
-    const settings = { enable_dht: true, dht_bootstrap_nodes: '', dht_restrict_routing_ips: false }
+    const settings = { enable_dht: true, dht_restrict_routing_ips: false }
     // A DHT node that does not have the torrent. It is the only node that both agents know.
     fixture.startLibtorrent(2, { folder: fixture.folder, settings })
     const extraFlags = ['--dht', 'fallback', '--lsd', 'off', '--dht-bootstrap', node]

@@ -5,6 +5,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import type { AgentClient } from '@skep/testing/harness/agent-client.ts'
+import { Libtorrent, type LibtorrentOptions, TCP_ONLY } from '@skep/testing/harness/libtorrent.ts'
 import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
@@ -12,7 +13,7 @@ import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { hasContent } from '../clients/drivers/pairs.ts'
-import { type Client, LIBTORRENT_DIR_VARIABLE } from '../clients/drivers/programs.ts'
+import type { Client } from '../clients/drivers/programs.ts'
 
 export const UDP_PORT = 6969
 export const TRACKER_URL = `udp://${HUB_IPV4_ADDRESS}:${UDP_PORT}/announce`
@@ -115,20 +116,15 @@ export class Fixture {
   }
 
   /** Starts libtorrent with custom settings. It writes its alerts to its log file. */
-  startLibtorrent(number: number, request: LibtorrentOptions): Program {
-    const host = this.hosts[number]!
-    const script = join(import.meta.dirname, 'libtorrent-peer.py')
-    mkdirSync(request.folder, { recursive: true })
-    const command = [
-      ...host.enter,
-      'python3',
-      '-u',
-      script,
-      JSON.stringify({ listen: `${host.address4}:${PEER_PORT}`, ...request }),
-    ]
-    const env = { ...process.env, PYTHONPATH: process.env[LIBTORRENT_DIR_VARIABLE] }
+  startLibtorrent(number: number, request: Omit<LibtorrentOptions, 'listen'>): Program {
+    const { address4, enter } = this.hosts[number]!
+    const options = {
+      ...request,
+      listen: `${address4}:${PEER_PORT}`,
+      settings: { ...TCP_ONLY, ...request.settings },
+    }
     return this.trackProgram(
-      startProgram(command, { log: join(this.folder, `libtorrent-${number}.log`), env }),
+      new Libtorrent(options, join(this.folder, `libtorrent-${number}.log`), enter).program,
     )
   }
 
@@ -175,18 +171,6 @@ export class Fixture {
   async stopAll(): Promise<void> {
     await Promise.all(this.programs.map((program) => program.stop()))
   }
-}
-
-export type LibtorrentOptions = {
-  readonly folder: string
-  /** .torrent files and magnet links. */
-  readonly sources?: readonly string[]
-  /** libtorrent session settings. They override defaults that disable every peer source except trackers. */
-  readonly settings?: Readonly<Record<string, unknown>>
-  /** ADDRESS:PORT of a DHT node. */
-  readonly node?: string
-  /** The download limit of each torrent, in bytes per second. */
-  readonly downloadLimit?: number
 }
 
 export async function torrentStatus(agent: Agent, infoHash?: string): Promise<TorrentRow> {

@@ -10,13 +10,10 @@ import { type TestContext, test } from 'node:test'
 import { type CreatedTorrent, createTorrent } from '@skep/agent/create/create.ts'
 import { openPeerManager, type PeerManager } from '@skep/agent/engine/peer-manager.ts'
 import { SharedDiskResources } from '@skep/agent/storage/io/disk.ts'
-import { freePorts } from '@skep/testing/harness/ports.ts'
-import { spawnProgram } from '@skep/testing/harness/processes.ts'
-import { installLibtorrent } from '@skep/testing/tools/packages.ts'
+import { Libtorrent, type LibtorrentOptions, TCP_ONLY } from '@skep/testing/harness/libtorrent.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 
-const LIBTORRENT_SCRIPT = new URL('../clients/drivers/libtorrent-transfer.py', import.meta.url).pathname
 const FILE_SIZES = { a: 3_000_001, b: 16_384, 'c/d': 5, 'c/e': 100_000, f: 1_048_576 }
 
 type Fixture = {
@@ -47,14 +44,16 @@ async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<
   return { source, target, peers, made }
 }
 
-/** Starts libtorrent and resolves once it has the complete torrent. */
-async function startLibtorrent(t: TestContext, args: readonly string[]): Promise<void> {
-  const PYTHONPATH = await installLibtorrent()
-  const { child, text, waitFor } = spawnProgram(['python3', LIBTORRENT_SCRIPT, ...args], {
-    env: { ...process.env, PYTHONPATH },
-  })
-  t.after(() => child.kill('SIGKILL'))
-  await waitFor('the complete torrent', () => /^done$/m.exec(text())?.[0])
+/** Starts libtorrent, and resolves to its port once it has the complete torrent. */
+async function startLibtorrent(t: TestContext, options: Omit<LibtorrentOptions, 'listen'>): Promise<number> {
+  await Libtorrent.install()
+  const client = new Libtorrent(
+    { ...options, listen: '127.0.0.1:0', settings: TCP_ONLY },
+    `${options.folder}.log`,
+  )
+  t.after(() => client.program.kill('SIGKILL'))
+  await client.waitUntilComplete()
+  return client.call('listen_port')
 }
 
 function assertSameFiles({ source, target }: Fixture): void {
@@ -67,11 +66,13 @@ for (const version of ['v2', 'hybrid'] as const)
     test(`downloads a ${version} torrent from libtorrent, added by ${by}`, { timeout: 60_000 }, async (t) => {
       const fixture = await createFixture(t, version)
       const { metainfo } = fixture.made
-      const [port] = await freePorts(1)
-      await startLibtorrent(t, [fixture.source, String(port), join(fixture.source, '../it.torrent')])
+      const port = await startLibtorrent(t, {
+        folder: fixture.source,
+        sources: [join(fixture.source, '../it.torrent')],
+      })
       const complete = Promise.withResolvers<void>()
       const { infoHashV1, infoHashV2, pieceLayers } = metainfo
-      const peer = [{ address: '127.0.0.1', port: port! }]
+      const peer = [{ address: '127.0.0.1', port }]
       const events = { onComplete: complete.resolve }
       const options = { infoHashes: swarmHashes(metainfo), folder: fixture.target, events }
       if (by === 'file') {
@@ -96,7 +97,6 @@ for (const version of ['v2', 'hybrid'] as const)
     test(`seeds a ${version} torrent to libtorrent, added by ${by}`, { timeout: 60_000 }, async (t) => {
       const fixture = await createFixture(t, version)
       const { metainfo } = fixture.made
-      const [port] = await freePorts(1)
       await fixture.peers.openTorrent({
         infoHashes: swarmHashes(metainfo),
         contents: metainfo,
@@ -108,7 +108,7 @@ for (const version of ['v2', 'hybrid'] as const)
       const { infoHashV1, infoHashV2 } = metainfo
       const torrent =
         by === 'file' ? join(fixture.source, '../it.torrent') : magnetLink({ infoHashV1, infoHashV2 })
-      await startLibtorrent(t, [fixture.target, String(port), torrent, String(fixture.peers.listenPort)])
+      await startLibtorrent(t, { folder: fixture.target, sources: [torrent], peer: fixture.peers.listenPort })
       assertSameFiles(fixture)
     })
   }

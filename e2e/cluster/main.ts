@@ -6,6 +6,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Flag, integerArgumentParser } from '@skep/cli/command.ts'
 import { median } from '@skep/load/stats/statistics.ts'
+import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
 import { toFlags } from '@skep/testing/harness/processes.ts'
 import {
@@ -17,7 +18,6 @@ import {
   seedOption,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
-import { installLibtorrent } from '@skep/testing/tools/packages.ts'
 import { FAULT_KINDS } from './faults.ts'
 import { runPrivateSiteScenarios } from './private-site.ts'
 import { type ClusterRunResult, runCluster } from './run.ts'
@@ -89,7 +89,7 @@ function reportClusterResult(
 await runSuite<Options>(command, {
   namespaces: 'preferred',
   async prepare({ seedbox }) {
-    if (seedbox) await installLibtorrent()
+    if (seedbox) await Libtorrent.install()
   },
   async run(suite, options) {
     // These scenarios use only the loopback interface, which is down in a new network namespace.

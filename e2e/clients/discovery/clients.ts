@@ -10,7 +10,7 @@ import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { hasContent } from '../drivers/pairs.ts'
-import type { Client, ClientTask } from '../drivers/programs.ts'
+import type { Client } from '../drivers/programs.ts'
 import { type LanCluster, startListening } from './cluster.ts'
 
 const MULTICAST_ANNOUNCE_URL = 'udp://239.192.69.69:5556/announce'
@@ -79,8 +79,16 @@ async function runPair(
     const torrent = `${home}.torrent`
     writeTorrent(torrent, content, [ANNOUNCE_URL_BY_ROUTE[route]])
     if (route === 'listen') programs.push(await startListening(host, `${home}-listen.log`))
-    const task = { host, torrent, content: seeding ? from : to, home, port: PEER_PORT, seeding }
-    const command = [...host.enter, ...clientCommand(client, route, task)]
+    // libtorrent contacts a loopback tracker only if it listens on all addresses.
+    const task = {
+      host: { ...host, address4: '0.0.0.0' },
+      torrent,
+      content: seeding ? from : to,
+      home,
+      port: PEER_PORT,
+      seeding,
+    }
+    const command = [...host.enter, ...client.command(task)]
     const program = startProgram(command, {
       log: `${home}.log`,
       env: { ...process.env, HOME: home, TERM: 'xterm' },
@@ -107,12 +115,3 @@ async function runPair(
     await Promise.all(programs.map((program) => program.stop()))
   }
 }
-
-/**
- * Returns a client's command line. On the `listen` route libtorrent binds to all addresses, because it
- * contacts a loopback tracker only from a loopback socket.
- */
-const clientCommand = (client: Client, way: DiscoveryRoute, task: ClientTask): readonly string[] =>
-  client.command(task).map((part) => {
-    return way === 'listen' && part.startsWith(`${task.host.address4}:`) ? `0.0.0.0:${task.port}` : part
-  })

@@ -1,30 +1,19 @@
-// Driver for libtorrent's Python binding with many torrents, controlled through the HTTP server in
-// libtorrent-client.py.
+// Adapts the harness's libtorrent driver to the failure matrix.
 
-import { join } from 'node:path'
-import type { ClientDriver, ClientInstance } from './driver.ts'
-import { LIBTORRENT_DIR_VARIABLE } from './programs.ts'
-
-const callApi = async ({ host, apiPort }: ClientInstance, path: string): Promise<unknown> =>
-  (await fetch(`http://${host.address4}:${apiPort}${path}`)).json()
+import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
+import type { AnnounceStatus, ClientDriver } from './driver.ts'
 
 export const libtorrent: ClientDriver = {
   name: 'libtorrent',
-  command: ({ host, torrents, content, port, apiPort }) => [
-    ...['env', `PYTHONPATH=${process.env[LIBTORRENT_DIR_VARIABLE] ?? ''}`, 'python3', '-u'],
-    ...[join(import.meta.dirname, 'libtorrent-client.py'), content, `${host.address4}:${port}`],
-    ...[`${host.address4}:${apiPort}`, ...torrents],
-  ],
-  async announceStatus(instance, hash) {
-    const { fails, next, text } = (await callApi(instance, `/told/${hash}`)) as {
-      fails: number
-      next: number | null
-      text: string
-    }
-    if (next === null) return undefined
-    return { failed: fails > 0, nextSeconds: next, text }
-  },
-  async reannounce(instance, hash) {
-    await callApi(instance, `/again/${hash}`)
-  },
+  command: ({ host, torrents, content, port, home }) =>
+    Libtorrent.command({
+      folder: content,
+      listen: `${host.address4}:${port}`,
+      sources: torrents,
+      flags: ['disable_pex'],
+      controlSocket: `${home}.sock`,
+    }),
+  announceStatus: async ({ home }, hash) =>
+    (await Libtorrent.call<AnnounceStatus | null>(`${home}.sock`, 'announce_status', hash)) ?? undefined,
+  reannounce: ({ home }, hash) => Libtorrent.call(`${home}.sock`, 'reannounce', hash),
 }

@@ -4,6 +4,7 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
@@ -145,21 +146,18 @@ const rtorrent: Client = {
   },
 }
 
-/**
- * Name of the environment variable that holds the directory of libtorrent's Python package (see install.ts).
- */
-export const LIBTORRENT_DIR_VARIABLE = 'SKEP_E2E_LIBTORRENT'
-
 const libtorrent: Client = {
   name: 'libtorrent',
   program: 'python3',
   unsupportedTransports: {},
   needsHost: false,
-  command: ({ host, torrent, content, port }) => [
-    ...['env', `PYTHONPATH=${process.env[LIBTORRENT_DIR_VARIABLE] ?? ''}`, 'python3', '-u'],
-    ...[join(import.meta.dirname, 'libtorrent-client.py'), content],
-    ...[`${host.address4}:${port},[${host.address6}]:${port}`, '-', torrent],
-  ],
+  command: ({ host, torrent, content, port }) =>
+    Libtorrent.command({
+      folder: content,
+      listen: `${host.address4}:${port},[${host.address6}]:${port}`,
+      sources: [torrent],
+      flags: ['disable_pex'],
+    }),
 }
 
 export const CLIENTS: readonly Client[] = [aria2, transmission, rtorrent, qbittorrent, libtorrent]
@@ -168,8 +166,7 @@ export const CLIENTS: readonly Client[] = [aria2, transmission, rtorrent, qbitto
 export function detectClients(): { available: Client[]; missing: { client: Client; reason: string }[] } {
   const why = (client: Client): string | undefined => {
     if (!hasProgram(client.program)) return `${client.program} is not installed`
-    if (client === libtorrent && !process.env[LIBTORRENT_DIR_VARIABLE])
-      return 'it could not be installed from PyPI'
+    if (client === libtorrent && !Libtorrent.isInstalled) return 'it could not be installed from PyPI'
     return undefined
   }
   const absent = CLIENTS.flatMap((client) => {
