@@ -10,6 +10,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { AgentRequest } from './commands/connection.ts'
 import { watchAgentState } from './commands/watch.ts'
@@ -130,6 +131,56 @@ describe('seeding goals', CONCURRENT_TEST_OPTIONS, () => {
     await watchAgentState(f.client, t.signal, ({ torrents }) => torrents.length === 0)
     await f.stopAgent()
     f.assertExactFiles(fileContentsByPath(adopted))
+  })
+
+  for (const [outage, config, goal] of [
+    ['the bound interface is down', { bindInterface: 'missing0' }, { idleSeconds: 1, ratio: 0 }],
+    ['no tracker responds', { trackers: ['http://127.0.0.1:9/announce'] }, { idleSeconds: 1 }],
+    ['no DHT node responds', { dht: 'on', dhtBootstrap: ['127.0.0.1:9'] }, { idleSeconds: 1 }],
+  ] as const)
+    test(`a torrent is not removed as idle while ${outage}`, {
+      skip: 'bindInterface' in config && process.platform !== 'linux' && 'linux: needs --bind-interface',
+    }, async (t) => {
+      const [f, torrent, stalled] = [
+        await Fixture.createWithoutAgent(t),
+        singleFileTorrent(),
+        twoFileTorrent(),
+      ]
+      f.writeFiles(fileContentsByPath(torrent))
+      await f.restartAgent(config)
+      await f.addAndCheck(torrent, { goal: { ...goal, action: 'remove' } })
+      // A stalled download shows that the scheduler has run for longer than the idle limit.
+      await f.client.request({ command: 'settings', queue: { ...QUEUE, stalledAfterSeconds: 2 } })
+      await f.addAndCheck(stalled)
+      await f.waitForState(stalled, 'stalled')
+      assert.equal((await f.client.request({ command: 'list' })).torrents.length, 2)
+    })
+
+  test('remove-data waits until the completion hook succeeds, also after a restart or a crash', async (t) => {
+    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
+    const marker = join(f.baseDir, 'succeed')
+    const config = { onComplete: `test -e "${marker}"` }
+    const hasFailed = async (): Promise<boolean> => {
+      const { log } = await f.client.request({ command: 'show', torrent: torrent.infoHash, parts: ['log'] })
+      return log!.some(({ kind }) => kind === 'hook-error')
+    }
+    await f.restartAgent(config)
+    await f.addAndDownload(torrent, { goal: { ratio: 0, action: 'remove-data' } })
+    const crashInFinalCheck = { completedAt: null, completionHookDue: false, downloadedBytes: 0 }
+    for (const stored of [null, {}, crashInFinalCheck]) {
+      if (stored !== null) {
+        await f.stopAgent()
+        f.editStoredRecord(torrent, stored)
+        await f.restartAgent(config)
+      }
+      while (!(await hasFailed())) await sleep(50, null, { signal: t.signal })
+      // This command applies the goals.
+      await f.client.request({ command: 'settings' })
+    }
+    f.assertExactFiles(fileContentsByPath(torrent))
+    fs.writeFileSync(marker, '')
+    await f.client.request({ command: 'resume', torrents: [torrent.infoHash] })
+    await watchAgentState(f.client, t.signal, ({ torrents }) => torrents.length === 0)
   })
 
   test('the only seeder of a swarm with leechers keeps seeding, also after a restart', async (t) => {

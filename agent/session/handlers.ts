@@ -88,7 +88,6 @@ export class CommandHandler implements ControlledAgent {
     const { session, agentName, agentVersion, freeSpaceMonitor, sessionContext, hasLocalTrackerCluster } =
       this.options
     const { peerManager, dht } = sessionContext
-    const nodes = dht?.isEnabled ? dht.getStatus() : undefined
     return {
       name: agentName,
       version: agentVersion,
@@ -98,7 +97,7 @@ export class CommandHandler implements ControlledAgent {
       cluster: hasLocalTrackerCluster,
       trackers: this.maskedTrackerUrls,
       categories: session.settingsStore.categories,
-      dhtNodes: nodes === undefined ? null : (nodes[4]?.nodes.good ?? 0) + (nodes[6]?.nodes.good ?? 0),
+      dhtNodes: dht?.countGoodNodes() ?? null,
       ...session.transferSummary(),
     }
   }

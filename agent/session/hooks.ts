@@ -63,7 +63,7 @@ export class Hooks {
     }
   }
 
-  /** Runs a hook, and logs its failure. Resolves with false if the agent's shutdown has interrupted it. */
+  /** Runs a hook, and logs its failure. Resolves with false if it has failed or was interrupted. */
   async run(event: HookEvent, torrent: HookTorrent): Promise<boolean> {
     const { signal } = this.stopping
     const target = this.options.targets[event]
@@ -79,7 +79,7 @@ export class Hooks {
     if (signal.aborted) return false
     torrent.eventLog.add('hook-error', `--on-${event}: ${failure}`)
     this.options.log.warn({ torrent: torrent.toStatusRow().name, reason: failure }, `--on-${event} failed`)
-    return true
+    return false
   }
 
   /** Sends a webhook, with retries if the server is unavailable. Returns the failure, or null. */

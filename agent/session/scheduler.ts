@@ -17,7 +17,7 @@ import type { SettingsStore } from './state/settings.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
 export type SchedulerOptions = {
-  readonly context: Pick<SessionContext, 'now' | 'log' | 'hooks'>
+  readonly context: SessionContext
   readonly settingsStore: SettingsStore
   readonly torrents: ReadonlyMap<string, TorrentHandle>
   readonly remove: (entry: TorrentHandle, data: boolean) => Promise<unknown>
@@ -38,8 +38,9 @@ export class TorrentScheduler {
   tick(): void {
     const { context, torrents } = this.options
     const nowMs = context.now()
+    const dhtNodes = context.dht?.countGoodNodes() ?? null
     for (const entry of torrents.values()) {
-      entry.tick(nowMs)
+      entry.tick(nowMs, this.isDiscoverable(entry.toStatusRow(), dhtNodes))
       const row = entry.toStatusRow()
       context.hooks.reportProblem(entry, row.problem, nowMs)
       if (entry.record.datasetRole === null) this.applySeedingRules(entry, row, nowMs)
@@ -47,15 +48,28 @@ export class TorrentScheduler {
     this.applyQueue()
   }
 
+  /**
+   * True if one of the torrent's trackers or the DHT responds, or if it uses neither. This also detects the
+   * outage of a proxy, or of a VPN that the agent is not bound to.
+   */
+  private isDiscoverable(row: TorrentRow, dhtNodes: number | null): boolean {
+    if (row.seeders !== null) return true
+    if (!row.private && dhtNodes !== null) return dhtNodes > 0
+    return row.tracker === null && (row.private || this.options.context.extraTrackerUrls.length === 0)
+  }
+
   private applySeedingRules(entry: TorrentHandle, row: TorrentRow, nowMs: number): void {
     const { seedingGoal, slowSeeding } = this.options.settingsStore.settings
     const goal = effectiveGoal(seedingGoal, row.goal)
     const isReached =
       row.state === 'seeding' &&
+      this.options.context.network.isUp &&
       isGoalReached(goal, row, entry.activity.idleSeconds(nowMs), nowMs) &&
       !row.forced &&
       row.sizeBytes > 0 &&
       !entry.hasWorkAfterDownload &&
+      // After a failed hook, the files may not have been copied elsewhere yet.
+      !(entry.record.completionHookDue && goal.action.startsWith('remove')) &&
       !mayBeOnlySeed(entry.trackerStatuses())
     const isSlowed = isReached && goal.action === 'slow'
     const limit = slowSeedingLimit(slowSeeding, row)

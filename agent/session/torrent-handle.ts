@@ -94,6 +94,8 @@ export class TorrentHandle {
   private finalMoveError: string | null = null
   /** True while the move out of the incomplete directory or the completion hook is in progress. */
   private isFinishingDownload = false
+  /** True if the completion hook has failed. It runs again after `resume` or a restart. */
+  private hasHookFailed = false
   private isSlowedByGoal = false
   private lastSavedSeedingSeconds: number
   private runningTorrent: TorrentRun | null = null
@@ -219,16 +221,17 @@ export class TorrentHandle {
   }
 
   /** Updates the activity times, and continues the work that follows a download. */
-  tick(nowMs: number): void {
+  tick(nowMs: number, isDiscoverable: boolean): void {
     const run = this.runningTorrent
     const hasChanged = this.activity.update(nowMs, {
       isRunning: run !== null || this.metadataDownload !== null,
-      isSeeding: run?.isComplete === true,
+      isSeeding: run?.isComplete === true && this.sessionContext.network.isUp,
+      isDiscoverable,
       downloadedBytes: this.record.downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
       uploadedBytes: this.record.uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
     })
     if (hasChanged) this.cachedStatusRow = null
-    if (this.hasTemporaryPaths ? run?.isComplete : this.record.completionHookDue) void this.finishDownload()
+    if (this.hasTemporaryPaths ? run?.isComplete : this.awaitsHook) void this.finishDownload()
   }
 
   /** True if wanted files are in the incomplete directory, or have another client's suffix. */
@@ -239,7 +242,11 @@ export class TorrentHandle {
 
   /** True while the torrent still has to leave the incomplete directory or to run the completion hook. */
   get hasWorkAfterDownload(): boolean {
-    return this.hasTemporaryPaths || this.record.completionHookDue
+    return this.hasTemporaryPaths || this.awaitsHook
+  }
+
+  private get awaitsHook(): boolean {
+    return this.record.completionHookDue && !this.hasHookFailed
   }
 
   /** True while a move out of the incomplete directory is to come, and has not failed. */
@@ -260,9 +267,9 @@ export class TorrentHandle {
           if (this.record.finalFolder !== null)
             await this.moveFiles(files, this.record.finalFolder, operation, true)
         })
-      const { hooks } = this.sessionContext
-      if (this.record.completionHookDue && (await hooks.run('complete', this)))
-        await this.updateRecordOrLogError({ completionHookDue: false })
+      if (!this.awaitsHook) return
+      this.hasHookFailed = !(await this.sessionContext.hooks.run('complete', this))
+      if (!this.hasHookFailed) await this.updateRecordOrLogError({ completionHookDue: false })
     } catch (error) {
       if (!this.shouldRun || !this.hasTemporaryPaths) return
       this.finalMoveError = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
@@ -277,6 +284,7 @@ export class TorrentHandle {
   /** Marks the torrent as resumed, and resolves once that is saved. The caller starts it. */
   markResumed(forced: boolean): Promise<void> {
     this.finalMoveError = null
+    this.hasHookFailed = false
     if (this.record.paused) this.activity.resetIdleTime(this.sessionContext.now())
     return this.updateRecord({ paused: false, untilMetadata: false, stoppedByGoal: false, forced })
   }
@@ -737,7 +745,7 @@ export class TorrentHandle {
     // Copy the verified pieces and transfer totals before closing, so that the status never shows a decrease.
     this.bitfieldWhenStopped = run.torrent.have
     const [totals, nowMs] = [transferTotalsOf(this.record, run), this.sessionContext.now()]
-    this.activity.update(nowMs, { ...totals, isRunning: false, isSeeding: false })
+    this.activity.update(nowMs, { ...totals, isRunning: false, isSeeding: false, isDiscoverable: false })
     const saved = this.updateRecordOrLogError({
       ...totals,
       ...this.activity.fieldsToSave(nowMs),
@@ -946,7 +954,10 @@ export class TorrentHandle {
     this.sessionContext.log.info({ torrent: this.record.name }, 'complete')
     this.eventLog.add('complete')
     const { now, hooks } = this.sessionContext
-    const wasDownloaded = transferTotalsOf(this.record, this.runningTorrent).downloadedBytes > 0
+    // A crash can lose the byte count.
+    const wasDownloaded =
+      this.record.completedEvent === 'due' ||
+      transferTotalsOf(this.record, this.runningTorrent).downloadedBytes > 0
     await this.updateRecordOrLogError({
       completedAt: now(),
       completionHookDue: wasDownloaded && hooks.has('complete') && this.record.datasetRole === null,

@@ -60,6 +60,8 @@ export type Dht = {
   /** Pings a node that a peer advertised in a `port` message (BEP 5). */
   addNode(address: string, port: number): void
   getStatus(): DhtStatus
+  /** Returns the number of good nodes (BEP 5), or null while the DHT is off. */
+  countGoodNodes(): number | null
   encodeState(): Uint8Array
   close(): void
 }
@@ -273,6 +275,12 @@ class RunningDht implements Dht {
       return node === undefined ? null : { ...node.getStatus(now), counters: { ...node.counters } }
     }
     return { torrentCount: this.lookupSchedule.torrentCount, 4: viewOf(4), 6: viewOf(6) }
+  }
+
+  countGoodNodes(): number | null {
+    if (!this.isEnabled) return null
+    const status = this.getStatus()
+    return (status[4]?.nodes.good ?? 0) + (status[6]?.nodes.good ?? 0)
   }
 
   encodeState(): Uint8Array {

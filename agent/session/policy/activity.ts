@@ -5,7 +5,12 @@ import type { TorrentRecord } from '../state/state-store.ts'
 
 type SavedTimes = Pick<TorrentRecord, 'seedingSeconds' | 'idleSeconds' | 'lastActiveAt'>
 type TransferTotals = Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'>
-export type ActivitySample = TransferTotals & { readonly isRunning: boolean; readonly isSeeding: boolean }
+export type ActivitySample = TransferTotals & {
+  readonly isRunning: boolean
+  readonly isSeeding: boolean
+  /** False if peers cannot find the torrent. The time since the last sample is then not idle time. */
+  readonly isDiscoverable: boolean
+}
 
 /** A longer gap between two samples means that the machine was suspended or that its clock was set. */
 const MAX_SAMPLE_GAP_MS = 30_000
@@ -18,23 +23,27 @@ export class TorrentActivity {
   lastActiveAt: number | null
   /** How long the running torrent has downloaded nothing, or, if it is seeding, uploaded nothing. */
   inactiveMs = 0
-  /** The total seeding time at the last transfer. */
-  private seedingSecondsWhenActive: number
+  /** The part of the total seeding time that is not idle time. */
+  private nonIdleSeconds: number
   private downloadedBytes: number
   private uploadedBytes: number
   private sampledAtMs: number | null = null
 
   constructor(record: SavedTimes & TransferTotals) {
     this.seedingSeconds = record.seedingSeconds
-    this.seedingSecondsWhenActive = record.seedingSeconds - record.idleSeconds
+    this.nonIdleSeconds = record.seedingSeconds - record.idleSeconds
     this.lastActiveAt = record.lastActiveAt
     this.downloadedBytes = record.downloadedBytes
     this.uploadedBytes = record.uploadedBytes
   }
 
   /** Takes a sample. Returns true if a field of the torrent's status row has changed. */
-  update(nowMs: number, { isRunning, isSeeding, downloadedBytes, uploadedBytes }: ActivitySample): boolean {
+  update(
+    nowMs: number,
+    { isRunning, isSeeding, isDiscoverable, downloadedBytes, uploadedBytes }: ActivitySample,
+  ): boolean {
     const { seedingSince: sinceBefore } = this
+    const idleBefore = this.idleSeconds(this.sampledAtMs ?? nowMs)
     const gapMs = nowMs - (this.sampledAtMs ?? nowMs)
     const isClockJump = gapMs < 0 || gapMs > MAX_SAMPLE_GAP_MS
     this.sampledAtMs = nowMs
@@ -44,6 +53,7 @@ export class TorrentActivity {
       this.seedingSeconds = seedingSecondsOf(this, nowMs)
       this.seedingSince = isSeeding ? nowMs : null
     }
+    if (!isDiscoverable) this.nonIdleSeconds = seedingSecondsOf(this, nowMs) - idleBefore
     const hasDownloaded = downloadedBytes > this.downloadedBytes
     const hasUploaded = uploadedBytes > this.uploadedBytes
     this.downloadedBytes = downloadedBytes
@@ -58,12 +68,12 @@ export class TorrentActivity {
   }
 
   resetIdleTime(nowMs: number): void {
-    this.seedingSecondsWhenActive = seedingSecondsOf(this, nowMs)
+    this.nonIdleSeconds = seedingSecondsOf(this, nowMs)
   }
 
-  /** Returns the seeding time since the last transfer. */
+  /** Returns the seeding time since the last transfer, without outages. */
   idleSeconds(nowMs: number): number {
-    return seedingSecondsOf(this, nowMs) - this.seedingSecondsWhenActive
+    return seedingSecondsOf(this, nowMs) - this.nonIdleSeconds
   }
 
   fieldsToSave(nowMs: number): SavedTimes {

@@ -36,7 +36,13 @@ test('moves selected torrents by one place without changing their relative order
 
 test('counts neither a pause nor a suspended machine as seeding time or idle time', () => {
   const activity = new TorrentActivity({ ...RECORD_DEFAULTS, seedingSeconds: 100, idleSeconds: 40 })
-  const seeding = { isRunning: true, isSeeding: true, downloadedBytes: 0, uploadedBytes: 0 }
+  const seeding = {
+    isRunning: true,
+    isSeeding: true,
+    isDiscoverable: true,
+    downloadedBytes: 0,
+    uploadedBytes: 0,
+  }
   for (const nowMs of [0, 10_000, 86_400_000]) activity.update(nowMs, seeding)
   assert.deepEqual(activity.fieldsToSave(86_400_000), {
     seedingSeconds: 110,
@@ -50,6 +56,14 @@ test('counts neither a pause nor a suspended machine as seeding time or idle tim
     idleSeconds: 2,
     lastActiveAt: 86_405_000,
   })
+})
+
+test('the idle time stands still while peers cannot find the torrent', () => {
+  const activity = new TorrentActivity(RECORD_DEFAULTS)
+  const seeding = { isRunning: true, isSeeding: true, downloadedBytes: 0, uploadedBytes: 0 }
+  for (const [i, isDiscoverable] of [true, true, false, false, true].entries())
+    activity.update(i * 10_000, { ...seeding, isDiscoverable })
+  assert.equal(activity.idleSeconds(40_000), 20)
 })
 
 test('edits trackers by the URL that is announced to, and keeps the tier of a replacement', () => {

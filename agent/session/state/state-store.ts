@@ -113,7 +113,7 @@ export type TorrentRecord = {
   readonly idleSeconds: number
   /** When the torrent last transferred data, as Unix time in milliseconds. */
   readonly lastActiveAt: number | null
-  /** True from the end of the download until the completion hook has run. */
+  /** True from the end of the download until the completion hook has succeeded. */
   readonly completionHookDue: boolean
 }
 
