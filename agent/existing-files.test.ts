@@ -79,21 +79,6 @@ describe('file names', {
       )
     f.assertExactFiles({}, f.forbiddenDir)
   })
-
-  test('a download that version 0.4.0 started keeps its file paths after an upgrade', async (t) => {
-    const torrent = torrentWithPaths('Live: 1999', ['Why?.flac', 'aux.c', 'Docs/a', 'docs/b', 'R.E.M./a'])
-    const paths = ['Why_.flac', '_aux.c', 'Docs/a', 'Docs/b', 'R.E.M_/a'].map((path) => `Live_ 1999/${path}`)
-    const files = Object.fromEntries(paths.map((path, i) => [path, torrent.files[i]!.data]))
-    const f = await Fixture.createWithoutAgent(t)
-    f.writeFiles(files)
-    f.writeVersion040State(torrent, { paths })
-    for (let start = 0; start < 2; start++) {
-      await f.restartAgent()
-      assert.equal((await f.waitUntilChecked(torrent)).state, 'seeding')
-      f.assertExactFiles(files)
-    }
-    assert.deepEqual(await f.assertComplete(torrent), paths)
-  })
 })
 
 describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {

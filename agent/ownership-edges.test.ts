@@ -314,7 +314,7 @@ describe('files shared between torrents or found on disk', CONCURRENT_TEST_OPTIO
       await f.addAndDownload(moved, { folder: f.downloadPath('old') })
       await f.stopAgent()
       f.editStoredRecord(other, { paused: false })
-      f.editStoredRecord(moved, { folder: f.downloadDir, from: [f.downloadPath('old')] })
+      f.editStoredRecord(moved, { folder: f.downloadDir, previousFolders: [f.downloadPath('old')] })
       await f.restartAgent()
       assert.equal((await f.waitUntilChecked(moved)).problem, null)
       assert.deepEqual(await f.assertComplete(moved), ['film.mkv'])
@@ -381,36 +381,5 @@ describe('files shared between torrents or found on disk', CONCURRENT_TEST_OPTIO
     f.writeFiles(fileContentsByPath(torrent))
     await f.fetchFromSeeder(torrent)
     f.assertExactFiles(fileContentsByPath(torrent))
-  })
-})
-
-describe('upgrading from 0.4.0', CONCURRENT_TEST_OPTIONS, () => {
-  test("after an upgrade, remove --data keeps a user's file that contains none of the torrent's pieces", async (t) => {
-    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
-    const userData = { 'film.mkv': randomBytes(30_001) }
-    f.writeFiles(userData)
-    f.writeVersion040State(torrent, { pieces: 0 })
-    await f.restartAgent()
-    await f.removeWithData(torrent)
-    f.assertExactFiles(userData)
-  })
-
-  test("after an upgrade, another client's partial download is resumed in place", async (t) => {
-    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
-    f.writeFiles({ 'film.mkv': torrent.data.subarray(0, PIECE_BYTES) })
-    f.writeVersion040State(torrent, { pieces: 1, fields: { addedAt: Date.now() + 60_000 } })
-    await f.restartAgent()
-    await f.fetchFromSeeder(torrent)
-    f.assertExactFiles(fileContentsByPath(torrent))
-  })
-
-  test("after an upgrade, a file longer than the torrent's is left unchanged and the torrent uses another file", async (t) => {
-    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
-    const userData = Buffer.concat([torrent.data, randomBytes(60_000)])
-    f.writeFiles({ 'film.mkv': userData })
-    f.writeVersion040State(torrent, { fields: { addedAt: Date.now() + 60_000 } })
-    await f.restartAgent()
-    await f.assertComplete(torrent)
-    f.assertFileContent('film.mkv', userData)
   })
 })

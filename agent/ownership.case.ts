@@ -7,9 +7,7 @@ import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join, relative, resolve } from 'node:path'
 import type { TestContext } from 'node:test'
-import { crc32 } from 'node:zlib'
 import type { Removed, TorrentRow } from '@skep/wire/agent/control.ts'
-import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { AgentClient, AgentRequest } from './commands/connection.ts'
 import { watchAgentState } from './commands/watch.ts'
 import type { AgentConfig } from './options.ts'
@@ -236,38 +234,6 @@ export class Fixture {
   editStoredRecord({ infoHash }: TorrentRef, fields: Record<string, unknown>): void {
     const path = join(this.baseDir, 'data/torrents', `${infoHash}.json`)
     fs.writeFileSync(path, JSON.stringify({ ...JSON.parse(fs.readFileSync(path, 'utf8')), ...fields }))
-  }
-
-  /**
-   * Writes a torrent's state as version 0.4.0 did, for files that are already at `paths`. The format is
-   * spelled out here so that it does not follow the agent's code.
-   */
-  writeVersion040State(
-    torrent: TestTorrent,
-    { paths = torrent.files.map(({ path }) => path), pieces = Number.POSITIVE_INFINITY, fields = {} } = {},
-  ): void {
-    const { infoHash, name, data } = torrent
-    const base = join(this.baseDir, 'data/torrents', infoHash)
-    const have = Buffer.alloc(Math.ceil(data.length / PIECE_BYTES / 8))
-    for (let i = 0; i < Math.min(pieces, data.length / PIECE_BYTES); i++) have[i >> 3]! |= 0x80 >> (i & 7)
-    const marks = Buffer.alloc((paths.length + 1) * 32)
-    for (const [i, path] of paths.entries()) {
-      const stats = fs.statSync(this.downloadPath(path), { bigint: true })
-      for (const [j, word] of [stats.size, stats.mtimeNs, stats.ctimeNs, stats.ino].entries())
-        marks.writeBigUInt64BE(word, i * 32 + j * 8)
-    }
-    const empty = { partial: [], aside: [], names: [], unproven: [], extra: 'null' }
-    const body = encode({ ...empty, torrent: Buffer.from(infoHash, 'hex'), have, marks })
-    const head = Buffer.from('skepres1....')
-    head.writeUInt32BE(crc32(body), 8)
-    const downloadedBytes = Math.min(data.length, pieces * PIECE_BYTES)
-    const completedAt = downloadedBytes === data.length ? 2 : null
-    const record = { infoHash, name, folder: this.downloadDir, addedAt: 1, completedAt, downloadedBytes }
-    this.writeFiles({
-      [`${base}.torrent`]: torrent.torrentFileBytes,
-      [`${base}.resume`]: Buffer.concat([head, body]),
-      [`${base}.json`]: Buffer.from(JSON.stringify({ ...record, ...fields })),
-    })
   }
 }
 

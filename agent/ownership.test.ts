@@ -350,10 +350,12 @@ describe('remove --data', CONCURRENT_TEST_OPTIONS, () => {
     const publishDir = join(f.baseDir, 'public')
     const torrent = singleFileTorrent()
     f.writeFiles(fileContentsByPath(torrent, publishDir))
-    const origin = { path: join(publishDir, 'film.mkv'), look: '' }
-    const fields = { folder: publishDir, whole: true, downloadedBytes: 0, origin }
-    // Writing the torrent's state directly avoids waiting for the scans of the publish directory.
-    f.writeVersion040State(torrent, { paths: [origin.path], fields })
+    const origin = { path: join(publishDir, 'film.mkv'), fingerprint: '' }
+    await f.restartAgent({ shareDirs: [publishDir] })
+    await f.addAndCheck(torrent, { folder: publishDir, start: 'paused' })
+    await f.stopAgent()
+    // Editing the torrent's record avoids waiting for the scans of the publish directory.
+    f.editStoredRecord(torrent, { published: true, paused: false, origin })
     await f.restartAgent()
     await assert.rejects(f.removeWithData(torrent), /publish-dir/)
     await assert.rejects(f.removeWithData(torrent, { adopted: true }), /publish-dir/)
@@ -639,7 +641,7 @@ describe('move and rename', CONCURRENT_TEST_OPTIONS, () => {
     await f.addAndDownload(torrent)
     await f.stopAgent()
     // Simulate a crash during a move, after the new folder was saved but before any file was moved.
-    f.editStoredRecord(torrent, { folder: f.downloadPath('done'), from: [f.downloadDir] })
+    f.editStoredRecord(torrent, { folder: f.downloadPath('done'), previousFolders: [f.downloadDir] })
     f.writeFiles({ 'done/album': USER_BYTES })
     await f.restartAgent()
     assert.match((await f.waitForState(torrent, 'failed')).problem!, /done.album/)
@@ -738,67 +740,5 @@ describe("the agent's data directory inside the download directory", CONCURRENT_
     await f.move(torrent, 'skep-data').catch(ignoreError)
     assert.ok(!fs.existsSync(join(dataDir, 'settings.json')))
     await f.assertComplete(torrent)
-  })
-})
-
-describe('state written by version 0.4.0', CONCURRENT_TEST_OPTIONS, () => {
-  test('a partial download from 0.4.0 continues in place and is deleted by remove', async (t) => {
-    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
-    // Simulate an agent that stopped while writing: the file has one piece and part of the second.
-    f.writeFiles({ 'film.mkv': torrent.data.subarray(0, PIECE_BYTES + 1000) })
-    f.writeVersion040State(torrent, { pieces: 1 })
-    await f.restartAgent()
-    await f.fetchFromSeeder(torrent)
-    f.assertExactFiles(fileContentsByPath(torrent))
-    await f.removeWithData(torrent)
-    f.assertExactFiles({})
-  })
-
-  for (const paused of [false, true])
-    test(`remove --data deletes a complete download from 0.4.0 (paused: ${paused})`, async (t) => {
-      const [f, torrent] = [await Fixture.createWithoutAgent(t), twoFileTorrent()]
-      f.writeFiles(fileContentsByPath(torrent))
-      f.writeVersion040State(torrent, { fields: { paused } })
-      await f.restartAgent()
-      await f.waitUntilChecked(torrent)
-      await f.removeWithData(torrent)
-      f.assertExactFiles({})
-    })
-
-  for (const [title, fields] of Object.entries({
-    published: { whole: true, downloadedBytes: 0 },
-    'found on disk': { downloadedBytes: 0 },
-    'found on disk but for one piece': { downloadedBytes: PIECE_BYTES },
-  }))
-    test(`remove --data keeps files that version 0.4.0 had ${title}`, async (t) => {
-      const [f, torrent] = [await Fixture.createWithoutAgent(t), twoFileTorrent()]
-      f.writeFiles(fileContentsByPath(torrent))
-      f.writeVersion040State(torrent, { fields })
-      await f.restartAgent()
-      await f.assertComplete(torrent)
-      await f.removeWithData(torrent)
-      f.assertExactFiles(fileContentsByPath(torrent))
-    })
-
-  test('a download that was edited before the upgrade is not written or deleted', async (t) => {
-    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
-    f.writeFiles(fileContentsByPath(torrent))
-    f.writeVersion040State(torrent)
-    const data = USER_FILE_EDITS['replaced by a rename']!(f.downloadPath('film.mkv'), torrent.data)
-    await f.restartAgent()
-    await f.waitUntilChecked(torrent)
-    await f.fetchFromSeeder(torrent)
-    await f.removeWithData(torrent)
-    f.assertExactFiles({ 'film.mkv': data })
-  })
-
-  test('files that two paused torrents share are kept when one is removed', async (t) => {
-    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
-    f.writeFiles(fileContentsByPath(torrent))
-    f.writeVersion040State(torrent, { fields: { paused: true } })
-    f.writeVersion040State(makeCrossSeedTorrent(torrent), { fields: { paused: true, downloadedBytes: 0 } })
-    await f.restartAgent()
-    await f.removeWithData(torrent)
-    f.assertExactFiles(fileContentsByPath(torrent))
   })
 })

@@ -14,7 +14,7 @@ const DEFAULT_DATA_DIR = './skep-data/agent'
 /** The file in the agent's data directory that contains the token for its control port. */
 const CONTROL_TOKEN_FILE_NAME = 'control-token'
 /** The file in the agent's data directory that contains the HOST:PORT of its control port. */
-const CONTROL_ADDRESS_FILE_NAME = 'control-place'
+const CONTROL_ADDRESS_FILE_NAME = 'control-address'
 const TOKEN_PATTERN = /^[\w.~+/=-]{16,256}$/
 
 export const addConnectionOptions = (command: Command): Command =>

@@ -469,12 +469,12 @@ export class CommandHandler implements ControlledAgent {
   private async exportTorrent({ torrent, passkeys }: CommandOf<'export'>): Promise<CommandResult> {
     const [entry] = this.options.session.requireTorrents([torrent])
     const { contents, bytes } = await entry!.torrentFile()
-    const { name, tiers, trackers, whole } = entry!.record
-    const personal = whole
+    const { name, tiers, trackers, published } = entry!.record
+    const personal = published
       ? withPersonalUrls(tiers, [...trackers, ...this.options.sessionContext.extraTrackerUrls])
       : tiers
     const { bytes: file, ...sharing } = exportForSharing(
-      { bytes, contents, trackerTiers: personal, isCreatedByThisAgent: whole && !contents.private },
+      { bytes, contents, trackerTiers: personal, isCreatedByThisAgent: published && !contents.private },
       passkeys,
     )
     return { ...sharing, name, torrent: file.toBase64() }

@@ -123,7 +123,7 @@ export class TorrentScheduler {
       for (const entry of all) if (selected.has(entry)) orders.set(entry, first + orders.size)
     } else
       for (const group of Map.groupBy(all, (entry) => hasAllWantedData(entry.toStatusRow())).values()) {
-        // Torrents from earlier versions can have equal keys, which a swap would not reorder.
+        // Torrents can have equal keys, which a swap would not reorder.
         let order = Number.NEGATIVE_INFINITY
         for (const [i, entry] of moveByOnePlace(group, selected, to).entries()) {
           order = Math.max(order + 1, queueOrderOf(group[i]!))
@@ -144,11 +144,11 @@ export class TorrentScheduler {
 function queueEntryOf(entry: TorrentHandle): QueueEntry {
   const row = entry.toStatusRow()
   const isSeed = hasAllWantedData(row)
-  const { paused, forced, completedAt, datasetRole, whole: isPublished } = entry.record
+  const { paused, forced, completedAt, datasetRole, published } = entry.record
   // A download runs until its final check has ended and it has left the incomplete directory.
   const isFinishing = isSeed && (entry.awaitsFinalMove || (completedAt === null && row.state === 'checking'))
   const isProtected =
-    isPublished ||
+    published ||
     datasetRole !== null ||
     (row.state === 'seeding' && isOnlySeedAtLastResponse(entry.trackerStatuses()))
   return {

@@ -50,7 +50,7 @@ export type AddOptions = {
   readonly hashingStartedAtMs?: number
   /** If true, the torrent may overwrite existing files when it first starts. */
   readonly overwrite?: boolean
-  readonly customPathsByFileIndex?: TorrentRecord['names'] & {}
+  readonly customPathsByFileIndex?: TorrentRecord['customPaths'] & {}
   readonly publishDirOrigin?: TorrentRecord['origin']
   /** The directory that holds the torrent until it is complete. By default, it downloads into `folder`. */
   readonly incompleteDir?: string | null
@@ -188,12 +188,11 @@ export class Session {
       paused,
       untilMetadata: pauseAfterMetadata,
       sequential,
-      whole: isCreatedFromLocalFiles,
+      published: isCreatedFromLocalFiles,
       origin: options.publishDirOrigin ?? null,
-      names: options.customPathsByFileIndex ?? {},
+      customPaths: options.customPathsByFileIndex ?? {},
       labels: options.labels,
       overwrite: options.overwrite ?? false,
-      hasLedger: true,
       ...options.initialFields,
     }
     const entry = new TorrentHandle(record, file?.contents ?? null, this.context)
@@ -249,8 +248,8 @@ export class Session {
         ...(isCreatedFromLocalFiles && {
           folder,
           finalFolder: null,
-          whole: isCreatedFromLocalFiles,
-          names: customPathsByFileIndex,
+          published: isCreatedFromLocalFiles,
+          customPaths: customPathsByFileIndex,
           origin: publishDirOrigin,
           files: {},
         }),

@@ -140,7 +140,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     category: record.category,
     infoHashV2: record.infoHashV2,
     totalBytes: contents?.lengthBytes ?? null,
-    leftBytes: known || record.whole || record.completedAt !== null ? bytesLeft : sizeBytes,
+    leftBytes: known || record.published || record.completedAt !== null ? bytesLeft : sizeBytes,
     tracker: firstTrackerUrl === undefined ? null : trackerOrigin(firstTrackerUrl),
     connectedSeeds,
     queuePosition: input.queuePosition,

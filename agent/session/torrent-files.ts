@@ -13,7 +13,6 @@ import { firstPathComponent } from '../storage/guard/registry.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import type { SharedDiskResources } from '../storage/io/disk.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
-import { buildLedgerForOldTorrent } from '../storage/ownership/legacy.ts'
 import { moveFiles, renameTorrentFile, validatedPathForNewName } from '../storage/ownership/move.ts'
 import { preferredFilePaths } from '../storage/ownership/place.ts'
 import { deleteFiles, type FileDeletionResult } from '../storage/ownership/remove.ts'
@@ -53,26 +52,13 @@ export class TorrentFiles {
     disk.registry.ledgers.add(this.ledger)
   }
 
-  /** Loads the file ownership ledger. For a torrent added by version 0.4.0 or earlier, it builds one. */
+  /** Loads the file ownership ledger. */
   async loadOwnershipLedger(): Promise<void> {
     const { ledger } = this
-    const { hasLedger, folder, from, whole } = this.owningTorrent.record
+    const { folder, previousFolders, published } = this.owningTorrent.record
     await ledger.load()
-    if (from.length > 0) this.disk.registry.reserveMoveTargets(ledger, folder)
-    if (ledger.hasFinalPaths) return
-    if (!hasLedger) {
-      const torrent = {
-        downloadDir: folder,
-        previousDownloadDirs: from,
-        customPathsByFileIndex: this.customPathsByFileIndex,
-        isCreatedFromLocalFiles: whole,
-      }
-      await buildLedgerForOldTorrent(
-        ledger,
-        torrent,
-        await loadResumeData(ledger.contents, this.resumeDataPath),
-      )
-    } else if (whole) {
+    if (previousFolders.length > 0) this.disk.registry.reserveMoveTargets(ledger, folder)
+    if (published && !ledger.hasFinalPaths) {
       // A crash interrupted `publish` before the file paths were stored. Record the files as published now,
       // so that other torrents do not change or delete them before this one starts.
       ledger.setTentativePaths(
@@ -92,9 +78,8 @@ export class TorrentFiles {
     return {
       ledger: this.ledger,
       resumeDataPath: this.resumeDataPath,
-      oldVersionHistory: record,
       customPathsByFileIndex: this.customPathsByFileIndex,
-      isCreatedFromLocalFiles: record.whole,
+      isCreatedFromLocalFiles: record.published,
       isFileWanted: (file) => record.files[file] !== 'skip',
     }
   }
@@ -128,7 +113,7 @@ export class TorrentFiles {
   relativePathOnDisk(file: number): string | undefined {
     const path = this.ledger.hasFinalPaths
       ? this.ledger.files[file]!.path
-      : this.owningTorrent.record.names[file]
+      : this.owningTorrent.record.customPaths[file]
     return path?.replaceAll(sep, '/')
   }
 
@@ -227,7 +212,7 @@ export class TorrentFiles {
 
   private get customPathsByFileIndex(): Map<number, string> {
     return new Map(
-      Object.entries(this.owningTorrent.record.names).map(([file, path]) => [Number(file), path]),
+      Object.entries(this.owningTorrent.record.customPaths).map(([file, path]) => [Number(file), path]),
     )
   }
 

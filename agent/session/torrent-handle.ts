@@ -144,7 +144,7 @@ export class TorrentHandle {
     this.lastSavedSeedingSeconds = record.seedingSeconds
     // Repeat an interrupted `verify`, but without `--overwrite`: the user may have edited the files since.
     this.pendingRecheck = record.verifying ? { overwrite: false } : null
-    this.needsReopen = contents !== null && record.from.length > 0
+    this.needsReopen = contents !== null && record.previousFolders.length > 0
     this.fileManager =
       contents === null ? null : new TorrentFiles(this, shared.peerManager.disk, shared.recordStore)
   }
@@ -308,7 +308,7 @@ export class TorrentHandle {
    */
   async requestRecheck(overwrite: boolean): Promise<void> {
     if (this.contents === null) throw metadataUnknownError()
-    if (overwrite && this.record.whole)
+    if (overwrite && this.record.published)
       throw new CommandError(
         'impossible',
         `cannot overwrite the files of ${this.record.name}: published files are read-only`,
@@ -361,8 +361,13 @@ export class TorrentHandle {
       await this.updateRecord({ folder, finalFolder: null })
       return []
     }
-    const { folder: current, from, finalFolder } = this.record
-    if (folder === current && from.length === 0 && finalFolder === null && this.fileOperationAborter === null)
+    const { folder: current, previousFolders, finalFolder } = this.record
+    if (
+      folder === current &&
+      previousFolders.length === 0 &&
+      finalFolder === null &&
+      this.fileOperationAborter === null
+    )
       return []
     return await this.runWithTorrentClosed((files, operation) =>
       this.moveFiles(files, folder, operation, false),
@@ -371,7 +376,7 @@ export class TorrentHandle {
 
   /** Like `move`, but a download in the incomplete directory stays there until it is complete. */
   async setDestination(folder: string): Promise<KeptFile[]> {
-    if (!this.awaitsFinalMove || this.isFinishingDownload || this.record.from.length > 0)
+    if (!this.awaitsFinalMove || this.isFinishingDownload || this.record.previousFolders.length > 0)
       return await this.move(folder)
     await this.updateRecord({ finalFolder: folder })
     return []
@@ -388,7 +393,7 @@ export class TorrentHandle {
     const at = nonPadFileIndexes(this.contents)[file]
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (path: string): Promise<void> =>
-      this.updateRecord({ names: { ...this.record.names, [at]: path } })
+      this.updateRecord({ customPaths: { ...this.record.customPaths, [at]: path } })
     return await this.runWithTorrentClosed((files, operation) => files.rename(at, name, operation, onPlanned))
   }
 
@@ -419,11 +424,12 @@ export class TorrentHandle {
     operation: FileOperationControls,
     isAutomatic: boolean,
   ): Promise<KeptFile[]> {
-    const from = [...new Set([...this.record.from, this.record.folder])]
-    const onPlanned = () => this.updateRecord({ folder, from, finalFolder: isAutomatic ? folder : null })
+    const previousFolders = [...new Set([...this.record.previousFolders, this.record.folder])]
+    const onPlanned = () =>
+      this.updateRecord({ folder, previousFolders, finalFolder: isAutomatic ? folder : null })
     const kept = await files.move(folder, operation, onPlanned, isAutomatic)
     this.finalMoveError = null
-    await this.updateRecord({ from: [], finalFolder: null })
+    await this.updateRecord({ previousFolders: [], finalFolder: null })
     this.eventLog.add('moved', folder)
     return kept
   }
@@ -565,7 +571,6 @@ export class TorrentHandle {
       this.sessionContext.log.info({ torrent: contents.name }, 'metadata received')
       this.eventLog.add('metadata')
       const saved = this.updateRecord({
-        hasLedger: true,
         name: contents.name,
         paused: paused || untilMetadata,
         files: filePrioritiesFromMagnet(link, contents),
@@ -621,8 +626,8 @@ export class TorrentHandle {
     this.needsReopen = false
     this.filesChangedExternally = false
     try {
-      const { from, folder, finalFolder } = this.record
-      if (from.length > 0) await this.moveFiles(files, folder, operation, finalFolder !== null)
+      const { previousFolders, folder, finalFolder } = this.record
+      if (previousFolders.length > 0) await this.moveFiles(files, folder, operation, finalFolder !== null)
       // Files that are already at the destination are checked and used there, not downloaded again.
       else if (
         finalFolder !== null &&
@@ -722,7 +727,7 @@ export class TorrentHandle {
     if (this.shouldRun) this.startDiscovery(contents.private)
     if (this.shouldRun) addDhtNodes(this.sessionContext, contents)
     this.runningTorrent.addPeerCandidates('manual', peersInMagnetLink(this.record.link))
-    this.runningTorrent.addPeerCandidates('resume', this.record.met)
+    this.runningTorrent.addPeerCandidates('resume', this.record.recentPeers)
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     if (this.runningTorrent.torrent.hasAllPieces && this.record.completedEvent === 'waiting')
       await this.updateRecordOrLogError({
@@ -749,7 +754,7 @@ export class TorrentHandle {
     const saved = this.updateRecordOrLogError({
       ...totals,
       ...this.activity.fieldsToSave(nowMs),
-      met: peersToSaveForNextStart(run),
+      recentPeers: peersToSaveForNextStart(run),
     })
     await this.sessionContext.peerManager.closeTorrent(run)
     await saved
@@ -772,7 +777,7 @@ export class TorrentHandle {
     this.record = { ...this.record, ...times }
     const counted = {
       ...transferTotalsOf(this.record, runningTorrent),
-      met: peersToSaveForNextStart(runningTorrent),
+      recentPeers: peersToSaveForNextStart(runningTorrent),
     }
     await this.sessionContext.recordStore.save({ ...this.record, ...counted }).catch(() => {})
   }

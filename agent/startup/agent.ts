@@ -15,6 +15,7 @@ import type { TorrentSource } from '../session/sources.ts'
 import { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { agentStoppingError } from '../session/state/errors.ts'
 import { SettingsStore } from '../session/state/settings.ts'
+import { rejectOlderState } from '../session/state/upgrade.ts'
 import { distinctApiEndpoints, startReportingAgentName } from '../session/tracker-api.ts'
 import { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
@@ -76,6 +77,7 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
     for (const end of shutdownCleanups.splice(0).reverse()) await end()
   }
   try {
+    await rejectOlderState(dataDir)
     await makePrivateFolder(dataDir)
     await makeFolder(resolve(config.downloadDir))
     const unlock = lockDataDir(dataDir)
@@ -200,7 +202,7 @@ async function openCommandHandler(
       listTorrents: () =>
         Array.from(session.torrentsByInfoHash.values(), ({ record, fileManager }) => ({
           ...record,
-          names: fileManager?.relativePaths ?? record.names,
+          customPaths: fileManager?.relativePaths ?? record.customPaths,
         })),
       publish: (origin, hybridHash) => commands.publishAndGetMagnetLink(origin, hybridHash),
       removeTorrentKeepFiles: async (infoHash) =>

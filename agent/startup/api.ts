@@ -118,7 +118,7 @@ export async function openControlApi(
   }
   const address = formatEndpoint({ host, port })
   // Write the control address to the data directory, where the CLI looks it up.
-  await writeFileAtomic(join(dataDir, 'control-place'), `${address}\n`)
+  await writeFileAtomic(join(dataDir, 'control-address'), `${address}\n`)
   return { address, issuePairingOffer: () => control.issuePairingOffer(LOCAL_USER_PRINCIPAL) }
 }
 

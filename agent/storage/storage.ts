@@ -398,7 +398,6 @@ export class TorrentStore implements MemoryConsumer {
       partial,
       fileStats,
       skippedFileIndexes,
-      names: new Map(),
       unverifiedCompleteFiles,
       extra: this.resumeWriter.callerData(),
     })

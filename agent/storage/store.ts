@@ -15,7 +15,6 @@ import { createPieceVerifier } from './io/digest.ts'
 import type { SharedDiskResources } from './io/disk.ts'
 import { TorrentFileSet } from './io/file-set.ts'
 import { decodeResumeData, encodeResumeData, type ResumeData } from './io/resume.ts'
-import type { OldVersionTorrentHistory } from './ownership/decide.ts'
 import type { TorrentFilesContext } from './ownership/inspect.ts'
 import {
   checkFilesAndResolvePaths,
@@ -31,7 +30,6 @@ export type TorrentFilesOptions = {
   readonly resumeDataPath?: string
   /** The torrent's ledger. Without it, ownership is not remembered after the store is closed. */
   readonly ledger?: OwnershipLedger
-  readonly oldVersionHistory?: OldVersionTorrentHistory
   /** The piece hashes of a v2 torrent. */
   readonly v2PieceRoots?: PieceRoots
   /** Reports progress, counted in pieces while hashing and in bytes while copying. */
@@ -82,7 +80,6 @@ export async function loadTorrentFilesContext(
       await mkdir(dirname(resumeDataPath), { recursive: true })
       await replaceFileAtomically(resumeDataPath, encodeResumeData(contents, state))
     },
-    oldVersionHistory: options.oldVersionHistory ?? null,
     signal: options.signal ?? new AbortController().signal,
     progress: options.progress ?? (() => {}),
   }

@@ -26,7 +26,7 @@ async function startTestPublisher(t: TestContext) {
       const name = basename(origin.path)
       events.push(`+${name}`)
       if (name === 'unfit') throw new Error('it is empty')
-      torrents.set(name, { infoHash: name, infoHashV2: null, name, folder: baseDir, names: {}, origin })
+      torrents.set(name, { infoHash: name, infoHashV2: null, name, folder: baseDir, customPaths: {}, origin })
       return 'magnet:'
     },
     removeTorrentKeepFiles: async (name) => void (torrents.delete(name) && events.push(`-${name}`)),
@@ -56,8 +56,8 @@ test('waits for growing files, unpublishes changed or deleted ones, and does not
 
 test("--publish-dir skips hidden files, symbolic links and the files of the agent's downloads", async (t) => {
   const { baseDir, torrents, scan } = await startTestPublisher(t)
-  const download = { infoHash: '', infoHashV2: null, name: 'film', names: {}, origin: null }
-  torrents.set('a', { ...download, folder: baseDir, names: { 0: 'film (2)' } })
+  const download = { infoHash: '', infoHashV2: null, name: 'film', customPaths: {}, origin: null }
+  torrents.set('a', { ...download, folder: baseDir, customPaths: { 0: 'film (2)' } })
   torrents.set('b', { ...download, folder: join(baseDir, 'films') })
   await mkdir(join(baseDir, 'films'))
   for (const name of ['.part', 'film (2)', 'films/film', 'film (2)b'])

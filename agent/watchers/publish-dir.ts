@@ -33,7 +33,7 @@ export type PublishDirWatcherOptions = {
   readonly folder: string
   readonly listTorrents: () => readonly Pick<
     TorrentRecord,
-    'infoHash' | 'infoHashV2' | 'name' | 'folder' | 'names' | 'origin'
+    'infoHash' | 'infoHashV2' | 'name' | 'folder' | 'customPaths' | 'origin'
   >[]
   /** Creates and seeds a torrent for a file or subdirectory. Resolves to its magnet link. */
   readonly publish: (origin: PublishDirOrigin, previousHybridInfoHash: string | undefined) => Promise<string>
@@ -143,7 +143,7 @@ async function unpublishChangedEntries(
   for (const { infoHash, infoHashV2, folder, origin } of options.listTorrents()) {
     if (origin === null || folder !== options.folder) continue
     const now = seen.get(origin.path)
-    if (now?.fingerprint === origin.look) now.isPublished = true
+    if (now?.fingerprint === origin.fingerprint) now.isPublished = true
     else {
       if (now !== undefined) now.previousHybridInfoHash = infoHashV2 === null ? undefined : infoHash
       await options.removeTorrentKeepFiles(infoHash)
@@ -171,7 +171,7 @@ async function publishIfUnchangedSinceScan(
   try {
     if (fingerprint instanceof Error) throw fingerprint
     options.log.info(
-      { path, magnet: await options.publish({ path, look: fingerprint }, entry.previousHybridInfoHash) },
+      { path, magnet: await options.publish({ path, fingerprint }, entry.previousHybridInfoHash) },
       'published from the publish directory',
     )
     entry.isPublished = true
@@ -188,8 +188,8 @@ async function publishIfUnchangedSinceScan(
 const torrentFilePaths = ({
   folder,
   name,
-  names,
-}: Pick<TorrentRecord, 'name' | 'folder' | 'names'>): string[] =>
-  [name, ...Object.values(names)].map((path) => join(folder, path))
+  customPaths,
+}: Pick<TorrentRecord, 'name' | 'folder' | 'customPaths'>): string[] =>
+  [name, ...Object.values(customPaths)].map((path) => join(folder, path))
 
 const isWithin = (path: string, folder: string): boolean => join(path, sep).startsWith(join(folder, sep))

@@ -5,17 +5,6 @@ import { test } from 'node:test'
 import { makeTempDir } from '../../running-agent.case.ts'
 import { RECORD_DEFAULTS, type TorrentRecord, TorrentRecordStore } from './state-store.ts'
 
-test('the keys of a stored record stay compatible with earlier versions', () => {
-  const keys =
-    'completedAt completedEvent downLimit downloadedBytes files from hasLedger infoHashV2 labels link met ' +
-    'names origin overwrite paused peers removing sequential tiers trackers untilMetadata upLimit ' +
-    'uploadedBytes verifying webSeeds whole'
-  assert.deepEqual(
-    keys.split(' ').filter((key) => !(key in RECORD_DEFAULTS)),
-    [],
-  )
-})
-
 test('concurrent saves of one torrent all reject if the record cannot be written', async (t) => {
   // The directory for the records does not exist.
   const store = new TorrentRecordStore(await makeTempDir(t))

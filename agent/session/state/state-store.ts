@@ -17,14 +17,17 @@ import {
 } from '../../storage/fs/state-files.ts'
 import type { Candidate } from '../../torrent/state/events.ts'
 import type { PeerSettings } from './priorities.ts'
+import { parseRecord } from './upgrade.ts'
 
 /**
- * The file or directory in --publish-dir that a torrent was created from. `look` is a fingerprint of the
+ * The file or directory in --publish-dir that a torrent was created from. `fingerprint` covers the
  * names, sizes and mtimes of the files at `path` when they were published.
  */
-export type PublishDirOrigin = { readonly path: string; readonly look: string }
+export type PublishDirOrigin = { readonly path: string; readonly fingerprint: string }
 
 export type TorrentRecord = {
+  /** The version of the stored format. */
+  readonly format: 1
   /** The info-hash as 40 hex digits, as in `TorrentRow`. */
   readonly infoHash: string
   /** The v2 info-hash as 64 hex digits. Null for a v1 torrent, or if it is not known yet. */
@@ -42,7 +45,7 @@ export type TorrentRecord = {
   /** `folder` and `finalFolder` as the user spelled them, with symbolic links. Used only to report paths. */
   readonly givenFolders: readonly string[]
   /** The previous download directories while a move is unfinished; otherwise empty. */
-  readonly from: readonly string[]
+  readonly previousFolders: readonly string[]
   readonly paused: boolean
   /** Pause as soon as the metadata has been received. */
   readonly untilMetadata: boolean
@@ -65,18 +68,13 @@ export type TorrentRecord = {
   /** File priorities by index in the torrent. Files without an entry are `normal`. */
   readonly files: Readonly<Record<number, FilePriority>>
   /** The most recently connected peers, which are tried first at the next start. */
-  readonly met: readonly Candidate[]
+  readonly recentPeers: readonly Candidate[]
   /** Per-peer settings by address. */
   readonly peers: Readonly<Record<string, PeerSettings>>
   /** True if the torrent was created from local files with `publish`. */
-  readonly whole: boolean
+  readonly published: boolean
   /** True if the user allows the torrent to overwrite existing files when it first starts. */
   readonly overwrite: boolean
-  /**
-   * True if the agent records which of the torrent's files it created. False for a torrent that was added by
-   * version 0.4.0 or earlier.
-   */
-  readonly hasLedger: boolean
   /** True once `remove --data` has begun to delete the files. After a crash, the next start finishes that. */
   readonly removing: boolean
   /** True if `verify` was requested and has not finished. The torrent's next start then hashes all files. */
@@ -89,7 +87,7 @@ export type TorrentRecord = {
    * Custom paths below `folder`, by file index, which replace the torrent's own file names when it first
    * starts. After that, the ownership ledger stores all paths.
    */
-  readonly names: Readonly<Record<number, string>>
+  readonly customPaths: Readonly<Record<number, string>>
   readonly category: string | null
   /**
    * For a torrent in the incomplete directory: the folder that it moves to when it is complete. It stays set
@@ -119,18 +117,19 @@ export type TorrentRecord = {
 
 /** Default field values, for new torrents and for files written by earlier versions. */
 export const RECORD_DEFAULTS = {
+  format: 1,
   infoHashV2: null,
   link: null,
   tiers: [],
   trackers: [],
   webSeeds: [],
   givenFolders: [],
-  from: [],
-  names: {},
+  previousFolders: [],
+  customPaths: {},
   paused: false,
   untilMetadata: false,
   sequential: false,
-  whole: false,
+  published: false,
   origin: null,
   datasetRole: null,
   downLimit: null,
@@ -139,12 +138,11 @@ export const RECORD_DEFAULTS = {
   downloadedBytes: 0,
   uploadedBytes: 0,
   files: {},
-  met: [],
+  recentPeers: [],
   peers: {},
   labels: [],
   completedEvent: 'waiting',
   overwrite: false,
-  hasLedger: false,
   removing: false,
   verifying: false,
   category: null,
@@ -234,7 +232,7 @@ export class TorrentRecordStore {
         try {
           const record: TorrentRecord = {
             ...RECORD_DEFAULTS,
-            ...JSON.parse(String(await readFileIfExists(path))),
+            ...parseRecord(String(await readFileIfExists(path))),
           }
           if (`${record.infoHash}.json` !== name)
             throw new Error('the file name does not match the info-hash')

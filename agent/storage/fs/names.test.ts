@@ -16,7 +16,7 @@ import {
 } from '../sim/torrent.ts'
 import { openStore } from '../store.ts'
 import { detectFileNameRules } from './name-rules.ts'
-import { foldCase, legacyFilePaths, POSIX_RULES, pathsAsInTorrent, sanitizedFilePaths } from './names.ts'
+import { foldCase, POSIX_RULES, pathsAsInTorrent, sanitizedFilePaths } from './names.ts'
 
 const metadataWithFilePaths = (name: string, ...paths: string[][]): Contents => {
   const contents = makeTorrentMetadata(
@@ -52,23 +52,6 @@ test('file names stay unchanged on a POSIX file system unless they exceed its le
     [...paths, `${'x'.repeat(251)}.mkv`],
   )
   assert.deepEqual(readdirSync(root), [])
-})
-
-test('legacyNamesOf sanitizes file names exactly as versions up to 0.4.0 did', () => {
-  const paths = [
-    ['Live: 1999', 'Why?.flac'],
-    ['aux.c'],
-    ['Docs', 'a'],
-    ['docs', 'A'],
-    ['\u200ea.'],
-    [`${'x'.repeat(250)}.mkv`],
-  ]
-  assert.deepEqual(
-    legacyFilePaths(metadataWithFilePaths('R.E.M.', ...paths)).map((path) => path.join('/')),
-    ['Live_ 1999/Why_.flac', '_aux.c', 'Docs/a', 'Docs/A (2)', '_a_', `${'x'.repeat(236)}.mkv`].map(
-      (path) => `R.E.M_/${path}`,
-    ),
-  )
 })
 
 test('file names that are invalid on Windows are sanitized under the Windows rules', () => {

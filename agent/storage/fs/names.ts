@@ -37,8 +37,6 @@ const MAX_INPUT_NAME_CHARS = 1024
 const UNSAFE_CHARACTERS = /[\u0000-\u001f\u007f\u202d\u202e/]/g
 const WINDOWS_FORBIDDEN_CHARACTERS = /[\\<>:"|?*]/g
 const WINDOWS_DEVICE_NAME = /^(con|prn|aux|nul|conin\$|conout\$|com[0-9¹²³]|lpt[0-9¹²³])\s*(\.|$)/i
-/** Additional characters that versions up to 0.4.0 replaced with `_` in file names. */
-const LEGACY_UNSAFE_CHARACTERS = /[\u0080-\u009f\u200e\u200f\u202a-\u202e\u2066-\u2069\u2028\u2029\ufeff]/g
 
 /** Folds case and Unicode normalization, as the most restrictive file systems do. */
 export const foldCase = (name: string): string =>
@@ -52,14 +50,6 @@ export const POSIX_RULES: FileNameRules = {
   maxDirectoryPathBytes: 3000,
 }
 
-/** The file name rules that versions up to 0.4.0 applied on every file system. */
-const LEGACY_FILE_NAME_RULES: FileNameRules = {
-  hasWindowsRestrictions: true,
-  toComparisonKey: foldCase,
-  isShortEnough: (name) => Buffer.byteLength(name) <= 240,
-  maxDirectoryPathBytes: 1000,
-}
-
 /**
  * Returns the components of each file's path as the torrent spells them, including the torrent's directory.
  */
@@ -69,12 +59,6 @@ export const pathsAsInTorrent = ({ files, folder, name }: Contents): (readonly s
 /** Returns the components of each file's path below the download directory, in the torrent's order. */
 export const sanitizedFilePaths = (contents: Contents, rules: FileNameRules): string[][] =>
   uniquePaths(pathsAsInTorrent(contents), rules, (name) => sanitizeFileName(name, rules))
-
-/** Returns the paths that versions up to 0.4.0 used. */
-export const legacyFilePaths = (contents: Contents): string[][] =>
-  uniquePaths(pathsAsInTorrent(contents), LEGACY_FILE_NAME_RULES, (name) =>
-    sanitizeFileName(name.replace(LEGACY_UNSAFE_CHARACTERS, '_'), LEGACY_FILE_NAME_RULES),
-  )
 
 /** Adapts paths that exist on one file system to the rules of another. */
 export const adaptPathsToRules = (paths: readonly (readonly string[])[], rules: FileNameRules): string[][] =>

@@ -20,17 +20,8 @@ import type { FileStatSnapshot } from '../fs/file-state.ts'
  * | overwrite | existed, and the user allowed the agent to overwrite it     | yes     | kept            |
  * | adopted   | existed, and no piece is known to differ                    | no      | kept            |
  * | published | is the source of the torrent                                | no      | kept            |
- * | legacy    | is from a version without a ledger, and not yet inspected   | no      | inspected first |
  */
-const OwnershipRole = v.picklist([
-  'none',
-  'created',
-  'resumed',
-  'overwrite',
-  'adopted',
-  'published',
-  'legacy',
-])
+const OwnershipRole = v.picklist(['none', 'created', 'resumed', 'overwrite', 'adopted', 'published'])
 export type OwnershipRole = v.InferOutput<typeof OwnershipRole>
 
 export const isWritableRole = (role: string): boolean =>
@@ -61,7 +52,8 @@ const StoredFileRecord = v.object({
   /** The download directory that `path` is relative to. Omitted if it equals the ledger's `root`. */
   root: v.optional(v.string()),
   path: relativePathSchema,
-  role: OwnershipRole,
+  /** A file with an unknown role, such as `legacy` in version 0.5.0, counts as the user's. */
+  role: v.fallback(OwnershipRole, 'adopted'),
   /** The inode and creation time of the file that `role` applies to, as `INODE:BTIME`. */
   id: v.optional(v.string()),
   /** True if the agent has written to the file since the torrent was last closed cleanly. */
@@ -185,7 +177,7 @@ export class OwnershipLedger {
     const hash = (this.contents.infoHashV1 ?? this.contents.infoHashV2)!.toHex().slice(0, 40)
     this.root = root
     this.files = paths.map((path) => ({ root, path, role }))
-    this.files.push({ root, path: join('.skep-parts', hash), role: role === 'legacy' ? role : 'none' })
+    this.files.push({ root, path: join('.skep-parts', hash), role: 'none' })
   }
 
   /** Updates a file's record in memory, and queues the change for the next write of the ledger file. */

@@ -163,8 +163,7 @@ export async function deletePartsFile(ledger: OwnershipLedger): Promise<void> {
   if (record === undefined || record.role === 'none') return
   const path = ledger.pathOf(ledger.partsFileIndex)
   const now = await statRegularFile(path)
-  if (now === null || now.isSymlink || !(record.role === 'legacy' || matchesStoredFileId(now, record.id)))
-    return
+  if (now === null || now.isSymlink || !matchesStoredFileId(now, record.id)) return
   await unlink(path)
   ledger.updateFileRecord(ledger.partsFileIndex, { role: 'none', id: undefined })
   await rmdir(dirname(path)).catch(() => {})

@@ -13,24 +13,15 @@ const SAMPLE_RESUME_DATA: ResumeData = {
   partial: new Map([[9, Uint8Array.of(0b1010_0000)]]),
   fileStats: [sampleFileStat, null, { ...sampleFileStat, inode: 1n, hardLinkCount: 1n }, null],
   skippedFileIndexes: new Set([1]),
-  names: new Map([[2, 'torrent/in/zwölf']]),
   unverifiedCompleteFiles: new Set([0]),
   extra: { any: ['json', 1] },
 }
 
-test('round-trips resume data and rejects paths that leave the directory', () => {
+test('round-trips resume data', () => {
   assert.deepEqual(
     decodeResumeData(TEST_TORRENT_METADATA, encodeResumeData(TEST_TORRENT_METADATA, SAMPLE_RESUME_DATA)),
     SAMPLE_RESUME_DATA,
   )
-  for (const path of ['../x', '/etc/x', 'a/../../x', '..'])
-    assert.equal(
-      decodeResumeData(
-        TEST_TORRENT_METADATA,
-        encodeResumeData(TEST_TORRENT_METADATA, { ...SAMPLE_RESUME_DATA, names: new Map([[2, path]]) }),
-      ),
-      null,
-    )
 })
 
 test('rejects data that is corrupt, truncated or from another torrent', () => {
@@ -59,8 +50,7 @@ test('never throws on corrupt data with a valid checksum, and accepts only data 
     if (read === null) continue
     accepted++
     assert.equal(read.have.length, SAMPLE_RESUME_DATA.have.length)
-    for (const file of [...read.skippedFileIndexes, ...read.unverifiedCompleteFiles, ...read.names.keys()])
-      assert.ok(file < 3)
+    for (const file of [...read.skippedFileIndexes, ...read.unverifiedCompleteFiles]) assert.ok(file < 3)
   }
   assert.ok(accepted > 100)
 })

@@ -4,7 +4,7 @@
 // offset  bytes
 //  0       8     "skepres1"
 //  8       4     CRC-32 of the rest
-// 12             bencoded dictionary: torrent, have, partial, marks, links, aside, names, unproven, extra
+// 12             bencoded dictionary: torrent, have, partial, stats, links, skipped, unverified, extra
 
 import { crc32 } from 'node:zlib'
 import { type Bencode, decode, type Encodable, encode } from '../../../wire/bittorrent/bencode.ts'
@@ -18,14 +18,12 @@ export type ResumeData = {
   /** For each partial piece, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
   /**
-   * The size, timestamps and inode of each file, with the parts file last. Null if the file was missing or
+   * The size, timestats and inode of each file, with the parts file last. Null if the file was missing or
    * must be hashed.
    */
   readonly fileStats: readonly (FileStatSnapshot | null)[]
   /** Skipped files. Their bytes in pieces shared with wanted files are stored in the parts file. */
   readonly skippedFileIndexes: ReadonlySet<number>
-  /** Paths of renamed files, as versions up to 0.4.0 stored them. Newer versions use the ownership ledger. */
-  readonly names: ReadonlyMap<number, string>
   /** Completely downloaded files that have not been verified on disk yet. */
   readonly unverifiedCompleteFiles: ReadonlySet<number>
   /** Arbitrary JSON that the store's owner saves with the resume data. */
@@ -42,26 +40,20 @@ const STORED_FILE_STAT_BYTES = 32
 /** The hard link count of each file is stored in one byte. */
 const MAX_STORED_HARD_LINK_COUNT = 255
 const BLOCK_BYTES = 16 * 1024
-/** Matches a path that is absolute or contains a `..` component. */
-const PATH_TRAVERSAL_PATTERN = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
 const BENCODE_LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
-/**
- * Encodes resume data. The bencode keys `marks`, `aside` and `unproven` hold the file metadata, the skipped
- * files and the completed files that are not verified yet.
- */
+/** Encodes resume data in the format above. */
 export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Array {
   const body = encode({
     torrent: concatInfoHashes(contents),
     have: state.have,
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
-    marks: encodeFileStats(state.fileStats),
-    links: Uint8Array.from(state.fileStats, (sampleFileStat) =>
-      Math.min(MAX_STORED_HARD_LINK_COUNT, Number(sampleFileStat?.hardLinkCount ?? 1)),
+    stats: encodeFileStats(state.fileStats),
+    links: Uint8Array.from(state.fileStats, (stat) =>
+      Math.min(MAX_STORED_HARD_LINK_COUNT, Number(stat?.hardLinkCount ?? 1)),
     ),
-    aside: [...state.skippedFileIndexes],
-    names: [...state.names].map(([file, path]): Encodable => [file, path]),
-    unproven: [...state.unverifiedCompleteFiles],
+    skipped: [...state.skippedFileIndexes],
+    unverified: [...state.unverifiedCompleteFiles],
     extra: JSON.stringify(state.extra ?? null),
   })
   const bytes = Buffer.alloc(HEADER_BYTES + body.length)
@@ -83,29 +75,20 @@ export function decodeResumeData(contents: Contents, bytes: Uint8Array): ResumeD
 }
 
 function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencode>): ResumeData | null {
-  const [torrent, have, stamps] = ['torrent', 'have', 'marks'].map((key) => state.get(key))
+  const [torrent, have] = [state.get('torrent'), state.get('have')]
+  // `marks`, `aside` and `unproven` are the keys of version 0.5.0.
+  const stats = state.get('stats') ?? state.get('marks')
   if (!(torrent instanceof Uint8Array) || !concatInfoHashes(contents).equals(torrent)) return null
   if (!(have instanceof Uint8Array) || !isValidBitfield(have, contents.piecesCount)) return null
-  if (
-    !(stamps instanceof Uint8Array) ||
-    stamps.length !== (contents.files.length + 1) * STORED_FILE_STAT_BYTES
-  )
+  if (!(stats instanceof Uint8Array) || stats.length !== (contents.files.length + 1) * STORED_FILE_STAT_BYTES)
     return null
   const filesCount = contents.files.length
-  const partial = decodeIndexedPairs(state.get('partial'), contents.piecesCount, (piece, blocks) => {
-    const count = Math.ceil(pieceBytes(contents, piece) / BLOCK_BYTES)
-    return isValidBitfield(blocks, count) ? Uint8Array.from(blocks) : null
-  })
-  const names = decodeIndexedPairs(state.get('names'), filesCount, (_, bytes) => {
-    const path = Buffer.from(bytes).toString()
-    return PATH_TRAVERSAL_PATTERN.test(path) ? null : path
-  })
-  const skippedFileIndexes = decodeIndexSet(state.get('aside'), filesCount)
-  const unverifiedCompleteFiles = decodeIndexSet(state.get('unproven'), filesCount)
+  const partial = decodePartialPieces(contents, state.get('partial'))
+  const skippedFileIndexes = decodeIndexSet(state.get('skipped') ?? state.get('aside'), filesCount)
+  const unverifiedCompleteFiles = decodeIndexSet(state.get('unverified') ?? state.get('unproven'), filesCount)
   const extra = tryParseJson(state.get('extra'))
   if (
     partial === null ||
-    names === null ||
     skippedFileIndexes === null ||
     unverifiedCompleteFiles === null ||
     extra === undefined
@@ -114,9 +97,8 @@ function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencod
   return {
     have: Uint8Array.from(have),
     partial,
-    fileStats: decodeFileStats(stamps, state.get('links')),
+    fileStats: decodeFileStats(stats, state.get('links')),
     skippedFileIndexes,
-    names,
     unverifiedCompleteFiles,
     extra,
   }
@@ -126,24 +108,16 @@ function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencod
 const concatInfoHashes = (contents: Contents): Buffer =>
   Buffer.concat([contents.infoHashV1 ?? Buffer.alloc(0), contents.infoHashV2 ?? Buffer.alloc(0)])
 
-/**
- * Decodes a list of `[index, bytes]` pairs with indexes less than `below`. Returns null if any pair is
- * invalid.
- */
-function decodeIndexedPairs<T>(
-  list: Bencode | undefined,
-  below: number,
-  read: (key: number, bytes: Uint8Array) => T | null,
-): Map<number, T> | null {
+/** Decodes a list of `[piece, block bitfield]` pairs. Returns null if any pair is invalid. */
+function decodePartialPieces(contents: Contents, list: Bencode | undefined): Map<number, Uint8Array> | null {
   if (!Array.isArray(list)) return null
-  const found = new Map<number, T>()
+  const found = new Map<number, Uint8Array>()
   for (const pair of list as readonly Bencode[]) {
     if (!Array.isArray(pair) || pair.length !== 2) return null
-    const [key, bytes] = pair as [Bencode, Bencode]
-    if (!isIndexBelow(key, below) || !(bytes instanceof Uint8Array)) return null
-    const value = read(key, bytes)
-    if (value === null) return null
-    found.set(key, value)
+    const [piece, blocks] = pair as [Bencode, Bencode]
+    if (!isIndexBelow(piece, contents.piecesCount) || !(blocks instanceof Uint8Array)) return null
+    if (!isValidBitfield(blocks, Math.ceil(pieceBytes(contents, piece) / BLOCK_BYTES))) return null
+    found.set(piece, Uint8Array.from(blocks))
   }
   return found
 }
@@ -167,16 +141,11 @@ function tryParseJson(text: Bencode | undefined): unknown {
   }
 }
 
-function encodeFileStats(stamps: readonly (FileStatSnapshot | null)[]): Uint8Array {
-  const bytes = Buffer.alloc(stamps.length * STORED_FILE_STAT_BYTES)
-  for (const [i, sampleFileStat] of stamps.entries())
-    if (sampleFileStat !== null)
-      [
-        sampleFileStat.sizeBytes,
-        sampleFileStat.mtimeNs,
-        sampleFileStat.ctimeNs,
-        sampleFileStat.inode,
-      ].forEach((word, j) => {
+function encodeFileStats(stats: readonly (FileStatSnapshot | null)[]): Uint8Array {
+  const bytes = Buffer.alloc(stats.length * STORED_FILE_STAT_BYTES)
+  for (const [i, stat] of stats.entries())
+    if (stat !== null)
+      [stat.sizeBytes, stat.mtimeNs, stat.ctimeNs, stat.inode].forEach((word, j) => {
         bytes.writeBigUInt64BE(BigInt.asUintN(64, word), i * STORED_FILE_STAT_BYTES + j * 8)
       })
   return bytes

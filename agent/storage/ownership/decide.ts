@@ -62,7 +62,7 @@ export type FileOwnershipFacts = {
  * The ownership role to record for the file, or one of two errors. `conflict`: the torrent must continue
  * under another name. `changed`: a published file no longer has the torrent's data.
  */
-export type OwnershipDecision = Exclude<OwnershipRole, 'none' | 'legacy'> | 'conflict' | 'changed'
+export type OwnershipDecision = Exclude<OwnershipRole, 'none'> | 'conflict' | 'changed'
 
 export function decideFileOwnership(facts: FileOwnershipFacts): OwnershipDecision {
   const { record, currentStat, evidence, isWritableAndUnshared } = facts
@@ -85,14 +85,7 @@ export function decideFileOwnership(facts: FileOwnershipFacts): OwnershipDecisio
   if (currentStat.sizeBytes > length) return 'conflict'
   if (isUnrecorded && isWritableAndUnshared) return 'created'
   const looksLikeDownload = facts.torrentHasVerifiedPiece || currentStat.sizeBytes === length
-  // Version 0.4.0 or earlier may have been downloading into the file. That explains failing pieces that the
-  // resume data lists as partial.
-  const wasResumed =
-    record.role === 'legacy' &&
-    isFileStatUnchanged(facts.statInResumeData, currentStat) &&
-    !evidence.hasDataNotInResumeData
-  if ((!evidence.failingPieceHasData || wasResumed) && looksLikeDownload && isWritableAndUnshared)
-    return 'resumed'
+  if (!evidence.failingPieceHasData && looksLikeDownload && isWritableAndUnshared) return 'resumed'
   // Use the existing file read-only (`adopted`) if its length is right and only pieces shared with other
   // files fail their hash check. Otherwise download under another name (`conflict`).
   return currentStat.sizeBytes === length && !evidence.hasFailingInteriorPiece ? 'adopted' : 'conflict'
@@ -128,47 +121,10 @@ function isStillOwnedByAgent({
   )
 }
 
-/** When a torrent was added and how much it downloaded, as recorded by version 0.4.0 or earlier. */
-export type OldVersionTorrentHistory = {
-  /** When the torrent was added, in milliseconds since the Unix epoch. */
+/** What another client has recorded about a torrent. Times are Unix time in milliseconds. */
+export type OtherClientHistory = {
   readonly addedAt: number
   readonly downloadedBytes: number
-}
-
-/** An existing file of a torrent added by version 0.4.0 or earlier, which did not record file ownership. */
-export type FileFromOldVersion = {
-  readonly file: number
-  readonly currentStat: FileState
-  readonly evidence: FileHashEvidence
-}
-
-/**
- * Returns the indexes of the files that version 0.4.0 or earlier downloaded. Such a file was created and
- * modified after the torrent was added, and holds only data that a download can leave. Complete files count
- * only if the torrent has downloaded enough bytes for all of them; otherwise the user may have copied them.
- */
-export function filesDownloadedByOldVersion(
-  files: readonly FileFromOldVersion[],
-  history: OldVersionTorrentHistory,
-): Set<number> {
-  const addedNs = earliestFileTimestampNs(history.addedAt)
-  const newer = files.filter(
-    ({ currentStat, evidence }) =>
-      currentStat.mtimeNs >= addedNs &&
-      (currentStat.birthTimeNs === 0n || currentStat.birthTimeNs >= addedNs) &&
-      (evidence.hasVerifiedPiece || !evidence.hasDataNotInResumeData),
-  )
-  let completeBytes = 0
-  for (const { currentStat, evidence } of newer)
-    if (!evidence.hasFailingPiece) completeBytes += Number(currentStat.sizeBytes)
-  const downloaded = history.downloadedBytes > 0 && history.downloadedBytes >= completeBytes
-  return new Set(
-    newer.filter(({ evidence }) => evidence.hasFailingPiece || downloaded).map(({ file }) => file),
-  )
-}
-
-/** What another client has recorded about a torrent. Times are Unix time in milliseconds. */
-export type OtherClientHistory = OldVersionTorrentHistory & {
   /** The latest modification time of a file that the client can have written or checked. */
   readonly trustedUntil: number
 }

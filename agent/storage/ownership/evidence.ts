@@ -108,13 +108,13 @@ export class FailedPieceAnalyzer {
   }
 
   /**
-   * True if the agent wrote the file, or an earlier version may have. Any other file can be the reason why a
+   * True if the agent wrote the file. Any other file can be the reason why a
    * piece that spans several files fails.
    */
   private isWrittenByAgent(file: number): boolean {
     const { role, id } = this.hashCheckResults.fileSet.fileGuard.ledger.files[file]!
     const state = this.hashCheckResults.fileStats[file]!
-    return role === 'legacy' || (isWritableRole(role) && state !== null && matchesStoredFileId(state, id))
+    return isWritableRole(role) && state !== null && matchesStoredFileId(state, id)
   }
 
   private hasNewSizeOrMtime(file: number): boolean {

@@ -94,7 +94,6 @@ export async function inspectImportedFiles(
     fileStats,
     partial: new Map(),
     skippedFileIndexes: new Set(),
-    names: new Map(),
     unverifiedCompleteFiles: new Set(),
     extra: null,
   }

@@ -1,7 +1,6 @@
 // Compares a torrent's files with its ledger and resume data, hashes what has changed, and decides what the
 // torrent may do with each file. Opening, moving and removing a torrent all start with an inspection.
 
-import { join } from 'node:path'
 import { bitfieldByteLength, hasBit, setBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryDeviceAndInode,
@@ -15,20 +14,13 @@ import type { FileLayout } from '../fs/layout.ts'
 import { FileGuard } from '../guard/guard.ts'
 import { isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { TorrentPathManager } from '../guard/paths.ts'
-import { parentDirectoriesOf } from '../guard/registry.ts'
 import { hashPieces } from '../io/check.ts'
 import type { PieceVerifier } from '../io/digest.ts'
 import type { SharedDiskResources } from '../io/disk.ts'
 import { TorrentFileSet } from '../io/file-set.ts'
 import type { ResumeData } from '../io/resume.ts'
 import { compareResumeDataWithFiles } from '../io/resume-check.ts'
-import {
-  decideFileOwnership,
-  type FileOwnershipFacts,
-  filesDownloadedByOldVersion,
-  type OldVersionTorrentHistory,
-  type OwnershipDecision,
-} from './decide.ts'
+import { decideFileOwnership, type FileOwnershipFacts, type OwnershipDecision } from './decide.ts'
 import { FailedPieceAnalyzer } from './evidence.ts'
 
 /** A torrent's data, and what is needed to check it. */
@@ -41,11 +33,6 @@ export type TorrentFilesContext = {
   readonly resumeData: ResumeData | null
   /** Replaces the stored resume data. */
   readonly saveResumeData: (state: ResumeData) => Promise<void>
-  /**
-   * When the torrent was added and how much it downloaded. This identifies the files that were downloaded by
-   * version 0.4.0 or earlier, which did not record file ownership.
-   */
-  readonly oldVersionHistory: OldVersionTorrentHistory | null
   readonly signal: AbortSignal
   /** Reports progress, counted in pieces while hashing and in bytes while copying. */
   readonly progress: (done: number, total: number) => void
@@ -160,19 +147,14 @@ export async function recordOwnershipInLedger(
   { fileStats, ownershipVerdictByFile }: FileInspectionResult,
 ): Promise<void> {
   for (const [file, verdict] of ownershipVerdictByFile.entries()) {
-    const record = ledger.files[file]!
-    if (verdict === 'conflict' || (verdict === 'absent' && record.role === 'legacy'))
+    if (verdict === 'conflict')
       ledger.updateFileRecord(file, { role: 'none', id: undefined, dirty: undefined })
     else if (verdict !== 'missing' && verdict !== 'absent' && verdict !== 'changed') {
       const now = fileStats[file]!
       const mayBeTorn = (): boolean =>
-        record.role === 'legacy' ||
-        (!isFileStatUnchanged(resumeData?.fileStats[file] ?? null, now) &&
-          disk.registry.findOtherWriterOfFile(ledger, file, now) !== undefined)
+        !isFileStatUnchanged(resumeData?.fileStats[file] ?? null, now) &&
+        disk.registry.findOtherWriterOfFile(ledger, file, now) !== undefined
       if (isWritableRole(verdict) && mayBeTorn()) ledger.updateFileRecord(file, { dirty: true })
-      if (record.role === 'legacy' && verdict === 'created')
-        for (const parent of parentDirectoriesOf(record.path))
-          ledger.directories.add(join(record.root, parent))
       const isInherited =
         verdict === 'adopted' && isFileStatUnchanged(ledger.inherited.get(file) ?? null, now)
       ledger.updateFileRecord(file, { role: verdict, id: now.inodeAndBirthTime })
@@ -210,11 +192,7 @@ function isUnchangedAdoptedFile(
 function ownsPartsFile({ ledger, resumeData }: TorrentFilesContext, now: FileState): boolean {
   const { role, id } = ledger.files[ledger.partsFileIndex]!
   if (now.isSymlink || role === 'none') return false
-  return (
-    role === 'legacy' ||
-    matchesStoredFileId(now, id) ||
-    now.mtimeNs === resumeData?.fileStats[ledger.partsFileIndex]?.mtimeNs
-  )
+  return matchesStoredFileId(now, id) || now.mtimeNs === resumeData?.fileStats[ledger.partsFileIndex]?.mtimeNs
 }
 
 /** True if the file was published or held verified pieces, so that its absence means that data was lost. */
@@ -317,30 +295,12 @@ async function gatherFileOwnershipFacts(
       !currentStat.isSymlink && currentStat.hardLinkCount === 1n && (currentStat.mode & 0o222) !== 0
     if (read && !isComplete && isPlain) candidates.set(file, currentStat)
   }
-  markOldVersionDownloadsAsCreated(facts, data.oldVersionHistory)
   const users = await disk.registry.otherTorrentsUsingFiles(ledger, candidates)
   const paths = new TorrentPathManager(ledger, disk.registry)
   for (const file of candidates.keys())
     if (!users.has(file) && (await paths.mayWrite(ledger.files[file]!)))
       facts.set(file, { ...facts.get(file)!, isWritableAndUnshared: true })
   return facts
-}
-
-/** Marks the files that version 0.4.0 or earlier downloaded as created by the agent. */
-function markOldVersionDownloadsAsCreated(
-  facts: Map<number, FileOwnershipFacts>,
-  history: OldVersionTorrentHistory | null,
-): void {
-  const legacy = [...facts]
-    .filter(([, { record }]) => record.role === 'legacy')
-    .map(([file, { currentStat, evidence }]) => ({ file, currentStat, evidence }))
-  const created = history === null ? null : filesDownloadedByOldVersion(legacy, history)
-  for (const { file, currentStat } of legacy)
-    if (created?.has(file))
-      facts.set(file, {
-        ...facts.get(file)!,
-        record: { role: 'created', id: currentStat.inodeAndBirthTime, dirty: true },
-      })
 }
 
 /**
@@ -355,7 +315,6 @@ function ownOrCoWriterFileRecord(
 ): FileOwnershipFacts['record'] {
   const { ledger, disk } = data
   const record = ledger.files[file]!
-  if (record.role === 'legacy') return record
   // The file came from another torrent, which may have left unverified blocks in it, so mark it as dirty.
   if (isWritableRole(record.role) && isFileStatUnchanged(ledger.inherited.get(file) ?? null, now))
     return { ...record, dirty: true }

@@ -47,10 +47,7 @@ export async function deleteFiles(
   await recoverInterruptedTransfers(ledger)
   const mayDelete = (file: number): boolean => {
     const { role } = ledger.files[file]!
-    return (
-      ledger.hasFinalPaths &&
-      (options.includePreexistingFiles || role === 'created' || role === 'legacy' || role === 'none')
-    )
+    return ledger.hasFinalPaths && (options.includePreexistingFiles || role === 'created' || role === 'none')
   }
   const inspection = await inspectTorrentFiles(data, { needsOwnershipDecision: mayDelete })
   const users = await otherTorrentsByFile(data, inspection)
@@ -88,7 +85,7 @@ export async function deleteFiles(
       try {
         await unlink(path)
         deleted++
-        if (!created || record.role === 'legacy') vacated.push(record)
+        if (!created) vacated.push(record)
       } catch (failed) {
         error ??= failed as Error
       }

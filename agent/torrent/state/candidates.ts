@@ -90,8 +90,7 @@ export class CandidatePeerList {
     seeder = false,
     reportedByPexPeer: PeerNumber = 0,
   ): boolean {
-    // Reject banned addresses and invalid ports. State saved by earlier versions can contain ports above
-    // 65,535.
+    // Reject banned addresses and invalid ports.
     if (port === 0 || port > 65_535 || this.bannedAddresses.has(address)) return false
     if (!isSourceAllowed(source, this.isPrivate)) return false
     const before = this.entriesByEndpoint.get(endpointKey(address, port))

@@ -35,7 +35,6 @@ const SAMPLE_RESUME_DATA = encodeResumeData(TEST_TORRENT_METADATA, {
   partial: new Map([[9, Uint8Array.of(0xa0)]]),
   extra: { any: [1] },
   skippedFileIndexes: new Set([1]),
-  names: new Map([[2, 'in/other']]),
   unverifiedCompleteFiles: new Set([0]),
   fileStats: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, hardLinkCount: 1n }, null, null, null],
 })

@@ -1,0 +1,44 @@
+// Reads the torrent records of version 0.5.0, and rejects older state. A record is converted in memory and
+// gets the current format at its next atomic save, so a crash cannot leave it half converted.
+
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { UsageError } from '@skep/cli/command.ts'
+import { exists } from '../../storage/fs/file-state.ts'
+import { readFileIfExists } from '../../storage/fs/state-files.ts'
+
+/** Parses a stored torrent record. One without `format` has the keys of version 0.5.0. */
+export function parseRecord(json: string) {
+  const stored = JSON.parse(json)
+  if ('format' in stored) return stored
+  const { from = [], met = [], names = {}, whole = false, origin = null, hasLedger: _, ...rest } = stored
+  return {
+    ...rest,
+    previousFolders: from,
+    recentPeers: met,
+    customPaths: names,
+    published: whole,
+    origin: origin && { path: origin.path, fingerprint: origin.look },
+  }
+}
+
+/**
+ * Throws `UsageError` if a torrent last ran under a version before 0.5.0. Such a torrent has resume data but
+ * no ownership ledger, so the paths and owners of its files are unknown.
+ */
+export async function rejectOlderState(dataDir: string): Promise<void> {
+  const folder = join(dataDir, 'torrents')
+  const names = new Set((await exists(folder)) ? await readdir(folder) : [])
+  for (const name of names) {
+    const [infoHash, extension] = name.split('.')
+    if (extension !== 'resume' || names.has(`${infoHash}.files`)) continue
+    // A crash during `import` or `remove` also leaves resume data without a ledger.
+    const record = await readFileIfExists(join(folder, `${infoHash}.json`))
+    if (record === null || /"format":|"hasLedger":true/.test(String(record))) continue
+    throw new UsageError(
+      `cannot open ${dataDir}: torrent ${infoHash} last ran under a version before 0.5.0. Nothing was changed. ` +
+        'Start all torrents once with Skep 0.5.0, or use a new --data-dir and add the .torrent files in ' +
+        `${folder} again`,
+    )
+  }
+}
