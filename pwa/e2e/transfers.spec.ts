@@ -1,12 +1,25 @@
 // Tests adding, listing, selecting and removing torrents. Elements are located by accessible name and role,
 // as a user would find them.
 
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect } from '@playwright/test'
-import { assertNoOverflow, checkAccessibility } from './support/accessibility.ts'
+import { expect, type Page } from '@playwright/test'
+import {
+  assertNoCoveredControls,
+  assertNoOverflow,
+  checkAccessibility,
+  waitForScreen,
+} from './support/accessibility.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, PHONE } from './support/testbed.ts'
 import { uploadLargeTorrent } from './support/upload.ts'
+
+/** Returns the routes of all screens, including those of the listed torrent `name`. */
+async function listScreens(page: Page, name: string): Promise<string[]> {
+  const torrent = await page.getByRole('link', { name }).getAttribute('href')
+  const parts = ['peers', 'trackers', 'info', 'log', 'options'].map((part) => `${torrent}/${part}`)
+  return ['#/transfers', '#/add/', '#/publish', '#/settings', '#/agents', torrent!, ...parts]
+}
 
 test('downloads a magnet link from another agent on a phone', async ({ testbed }) => {
   const [seeder, agent] = [await testbed.startAgent('seeder'), await testbed.startAgent()]
@@ -103,6 +116,38 @@ test('undoes the removal of a torrent', async ({ testbed }) => {
   await expect(page.getByRole('button', { name: 'Resume: kept.bin' })).toBeVisible()
 })
 
+test('no control covers another on a phone while a removal can be undone', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  await agent.publishRandom('kept.bin', 1 << 16)
+  const page = await testbed.openPage(agent.url, PHONE)
+  const screens = await listScreens(page, 'kept.bin')
+  await page.getByText('kept.bin').click()
+  await page.getByRole('article').getByRole('button', { name: 'Remove' }).click()
+  for (const index of [0, 1]) await page.getByRole('dialog').getByRole('checkbox').nth(index).check()
+  await assertNoCoveredControls(page, 'the removal dialog')
+  // Keep the undo period open. A stopped clock would also stop the rendering.
+  await page.evaluate(`{
+    Date.now = ((now) => () => now)(Date.now())
+    const schedule = setTimeout
+    window.setTimeout = (run, ms) => (ms >= 10000 ? 0 : schedule(run, ms))
+    undefined
+  }`)
+  await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click()
+  for (const screen of screens.toReversed()) {
+    await page.goto(`${agent.origin}/${screen}`)
+    await waitForScreen(page)
+    await assertNoCoveredControls(page, screen)
+  }
+  await page.getByRole('button', { name: 'Select' }).click()
+  await page.getByRole('region', { name: 'Select' }).waitFor()
+  await assertNoCoveredControls(page, 'the selection')
+  await page.getByRole('button', { name: 'Close' }).click()
+  await page.getByRole('button', { name: 'Undo' }).tap()
+  await page.getByRole('button', { name: 'Pause: kept.bin' }).click()
+  await expect(page.getByRole('button', { name: 'Resume: kept.bin' })).toBeVisible()
+  expect(existsSync(join(agent.downloads, 'kept.bin'))).toBe(true)
+})
+
 test('pauses several selected torrents while another one is open', async ({ testbed }) => {
   const agent = await testbed.startAgent()
   for (const name of ['one.bin', 'two.bin', 'three.bin']) await agent.publishRandom(name, 1 << 16)
@@ -145,10 +190,5 @@ test('every screen passes axe (WCAG 2.2 AA) in both themes, on a phone and a des
   test.slow()
   const agent = await testbed.startAgent()
   await agent.publishRandom('one.mp3', 1 << 20)
-  await checkAccessibility(testbed, agent.url, async (page) => {
-    await expect(page.getByText('one.mp3')).toBeVisible()
-    const torrent = await page.getByRole('link', { name: /one.mp3/ }).getAttribute('href')
-    const parts = ['peers', 'trackers', 'info', 'log', 'options'].map((part) => `${torrent}/${part}`)
-    return ['#/transfers', '#/add/', '#/publish', '#/settings', '#/agents', torrent!, ...parts]
-  })
+  await checkAccessibility(testbed, agent.url, (page) => listScreens(page, 'one.mp3'))
 })

@@ -40,7 +40,10 @@ export async function checkAccessibility(
           await assertNoMotion(page)
           // Check shifts only in this pass, because the zoom check of the other pass moves everything.
           if (!isLive) await assertNoLayoutShift(page, screen)
-        } else await assertFitsZoomed(page, device)
+        } else {
+          if (device === PHONE) await assertNoCoveredControls(page, screen)
+          await assertFitsZoomed(page, device)
+        }
       }
       await page.context().close()
     }
@@ -93,4 +96,23 @@ async function assertNoLayoutShift(page: Page, screen: string): Promise<void> {
 export async function assertNoOverflow(page: Page): Promise<void> {
   const overflow = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
   expect(overflow, 'horizontal overflow in pixels').toBeLessThanOrEqual(0)
+}
+
+/**
+ * Asserts that a tap on the middle or near an edge of each visible control reaches that control, after
+ * scrolling to it. While a modal dialog is open, only its controls count.
+ */
+export async function assertNoCoveredControls(page: Page, screen: string): Promise<void> {
+  const covered = await page.evaluate<string[]>(`
+    [...(document.querySelector(':modal') ?? document).querySelectorAll('a, button, input, select, textarea, summary')]
+      .filter((control) => control.checkVisibility({ visibilityProperty: true }) && !control.closest('.visually-hidden'))
+      .flatMap((control) => {
+        control.scrollIntoView({ block: 'center', inline: 'center' })
+        const { left, top, width, height } = control.getClientRects()[0]
+        const cover = [[0.5, 0.5], [0.1, 0.5], [0.9, 0.5], [0.5, 0.1], [0.5, 0.9]]
+          .map(([x, y]) => document.elementFromPoint(left + x * width, top + y * height))
+          .find((hit) => !control.contains(hit) && hit?.closest('label')?.control !== control)
+        return cover === undefined ? [] : [control.outerHTML.slice(0, 80) + ' under ' + cover?.outerHTML.slice(0, 80)]
+      })`)
+  expect.soft(covered, `covered controls on ${screen}`).toEqual([])
 }
