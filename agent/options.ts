@@ -25,9 +25,9 @@ import {
   optionalCountOption,
   PORT,
   RATE,
-  RELAYS,
   SWITCH,
   TRACKERS,
+  WEB_ORIGINS,
 } from '@skep/cli/options/values.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
@@ -65,12 +65,11 @@ export type AgentConfig = {
   readonly controlPort: number
   readonly qbittorrentApi: boolean
   readonly controlNames: readonly string[]
+  readonly controlOrigins: readonly string[]
   readonly controlTokenFile: string | null
   /** Path of the control port's TLS certificate (PEM). It must be set together with `tlsKey`. */
   readonly tlsCert: string | null
   readonly tlsKey: string | null
-  /** URLs of the tracker replicas that relay control connections. */
-  readonly relays: readonly string[]
   /** Origins of Web Push services that are allowed on private networks. */
   readonly pushServices: readonly string[]
   /** Contact for push service operators, as a `mailto:` or `https:` URL. */
@@ -389,6 +388,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     description:
       'Additional host names that the control port accepts, such as that of a Service or proxy. Its IP addresses, --control-host and localhost are always accepted.',
   },
+  controlOrigins: {
+    flag: 'control-origins',
+    group: 'control',
+    type: WEB_ORIGINS,
+    default: [],
+    description:
+      'Origins of other web UIs that may pair with this agent and control it, such as https://nas.example:5550.',
+  },
   controlTokenFile: {
     flag: 'control-token-file',
     group: 'control',
@@ -419,14 +426,6 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: OPTIONAL_FILE,
     default: null,
     description: 'Private key (PEM) for --tls-cert.',
-  },
-  relays: {
-    flag: 'relay',
-    group: 'control',
-    type: RELAYS,
-    default: [],
-    description:
-      'Tracker cluster that relays connections from paired devices (experimental): its HTTP URL or a personal announce URL. List several replicas for failover.',
   },
   pushServices: {
     flag: 'push-services',

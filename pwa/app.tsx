@@ -109,9 +109,7 @@ export function App() {
             <Icon name="add" /> {messages.value.add}
           </a>
         )}
-        {NAV_ITEMS.filter(
-          (item) => item !== 'cluster' || (agent.value?.cluster && !currentPairedAgent.value?.key),
-        ).map((item) => (
+        {NAV_ITEMS.filter((item) => item !== 'cluster' || agent.value?.cluster).map((item) => (
           <a key={item} href={`#/${item}`} aria-current={current.screen === item ? 'page' : undefined}>
             <Icon name={item} /> {messages.value[item]}
           </a>

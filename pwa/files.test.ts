@@ -5,7 +5,7 @@ import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { BUILT_DIR, WebUiFiles } from './files.ts'
+import { WebUiFiles } from './files.ts'
 
 const PLAIN_REQUEST = { encoding: '', etag: '' }
 const responseText = (files: WebUiFiles, path: string): string =>
@@ -38,8 +38,7 @@ test('explains how to build the web UI when it is missing', () => {
   assert.match(responseText(new WebUiFiles('/nowhere'), '/'), /npm --prefix pwa run build/)
 })
 
-test('pages that a tracker serves link no manifest, because it serves none', () => {
+test('the page that a tracker serves links no manifest, because it serves none', () => {
   assert.match(responseText(new WebUiFiles(), '/'), /rel="manifest"/)
-  for (const path of ['/', '/tracker.html'])
-    assert.doesNotMatch(responseText(new WebUiFiles(BUILT_DIR, false), path), /manifest/)
+  assert.doesNotMatch(responseText(new WebUiFiles(), '/tracker.html'), /manifest/)
 })

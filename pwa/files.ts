@@ -16,12 +16,17 @@ const CONTENT_TYPES: { readonly [extension: string]: string } = {
   '.webmanifest': 'application/manifest+json',
 }
 
-/** Allows only same-origin resources, no inline scripts, and one service worker (state/offline.ts). */
-const CONTENT_SECURITY_POLICY = [
-  "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; media-src 'self' blob:",
-  "connect-src 'self'; manifest-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'self'",
-  "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types sw",
-].join('; ')
+/**
+ * Allows only same-origin code, no inline scripts, and one service worker (state/offline.ts). `dataSources`
+ * are the sources of connections and media.
+ */
+const contentSecurityPolicy = (dataSources: string): string =>
+  [
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'",
+    `connect-src ${dataSources}; media-src ${dataSources}`,
+    "manifest-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'self'",
+    "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types sw",
+  ].join('; ')
 
 export type WebUiResponse = {
   readonly code: 200 | 304
@@ -36,7 +41,7 @@ type StaticFile = {
   gzip?: Buffer
 }
 
-export const BUILT_DIR = join(import.meta.dirname, 'built')
+const BUILT_DIR = join(import.meta.dirname, 'built')
 const MANIFEST_LINK = /<link rel="manifest"[^>]*>/
 const EMPTY_BODY = Buffer.alloc(0)
 /** The asset directory as the build names it. */
@@ -49,12 +54,11 @@ const NOT_BUILT_MESSAGE =
 export class WebUiFiles {
   private readonly files = new Map<string, StaticFile>()
 
-  /** With `isInstallable` false, the pages do not link the web app manifest. */
-  constructor(folder = BUILT_DIR, isInstallable = true) {
+  constructor(folder = BUILT_DIR) {
     const found = readBuiltFiles(folder)
-    if (!isInstallable)
-      for (const [name, content] of found)
-        if (name.endsWith('.html')) found.set(name, Buffer.from(String(content).replace(MANIFEST_LINK, '')))
+    // The build links the manifest from both pages, but a tracker does not serve it.
+    const trackerPage = found.get('tracker.html')
+    if (trackerPage) found.set('tracker.html', Buffer.from(String(trackerPage).replace(MANIFEST_LINK, '')))
     const all = createHash('sha256')
     for (const content of found.values()) all.update(content)
     const version = all.digest('hex').slice(0, 12)
@@ -93,12 +97,14 @@ function readBuiltFiles(folder: string): Map<string, Buffer> {
 }
 
 function responseHeadersFor(name: string, content: Buffer): Record<string, string> {
+  // Only the browser knows which other agents its user has paired.
+  const dataSources = name === 'index.html' ? 'http: https: ws: wss:' : "'self'"
   return {
     'content-type': CONTENT_TYPES[extname(name)]!,
     etag: `"${createHash('sha256').update(content).digest('base64url').slice(0, 22)}"`,
     'cache-control': name.startsWith(ASSETS_DIR) ? 'max-age=31536000, immutable' : 'no-cache',
     vary: 'accept-encoding',
     'referrer-policy': 'no-referrer',
-    ...(name.endsWith('.html') ? { 'content-security-policy': CONTENT_SECURITY_POLICY } : {}),
+    ...(name.endsWith('.html') ? { 'content-security-policy': contentSecurityPolicy(dataSources) } : {}),
   }
 }

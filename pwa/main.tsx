@@ -4,7 +4,7 @@ import { render } from 'preact'
 import { App, loadFirstScreen, preloadNextScreen } from './app.tsx'
 import { handleLaunches } from './state/launch.ts'
 import { openPreferences } from './state/preferences.ts'
-import { isServedByTracker, startStore } from './state/store.ts'
+import { startStore } from './state/store.ts'
 import './styles/tokens.css'
 import './styles/frame.css'
 import './styles/transfers.css'
@@ -21,6 +21,4 @@ await firstScreen
 render(<App />, document.getElementById('app')!)
 void import('./state/drop-target.ts').then(({ handleDropAndPaste: takeWhatIsHanded }) => takeWhatIsHanded())
 setTimeout(() => void preloadNextScreen().catch(() => {}), PRELOAD_DELAY_MS)
-// The service worker is used only when an agent serves the web UI.
-if (import.meta.env.PROD && !isServedByTracker)
-  void import('./state/offline.ts').then(({ enableOffline: keep }) => keep())
+if (import.meta.env.PROD) void import('./state/offline.ts').then(({ enableOffline: keep }) => keep())

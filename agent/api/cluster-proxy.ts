@@ -3,10 +3,7 @@
 // a replica that received the call may already have executed it.
 
 import { request as ask, type ClientRequest, type IncomingMessage, type ServerResponse } from 'node:http'
-import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { WEB_UI_PROTOCOL } from '@skep/wire/agent/agent-relay.ts'
-import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { readRequestBody } from './body.ts'
 
@@ -66,55 +63,6 @@ export class ClusterProxy {
       return
     }
     sendConnectError(response, 503, 'unavailable', 'the local tracker cluster is unreachable')
-  }
-
-  /**
-   * Proxies a web UI WebSocket to a replica's relay endpoint, to reach another agent that is connected to
-   * this cluster. Headers meant for this agent, such as its token, are not forwarded. `head` holds the bytes
-   * already read after the upgrade request. If no replica accepts, the socket is closed and the web UI
-   * reconnects.
-   */
-  proxyWebSocket({ headers }: IncomingMessage, socket: Duplex, head: Buffer, tried = 0): void {
-    const { replicaOrigins, preferredReplicaIndex } = this
-    const names = ['sec-websocket-key', 'sec-websocket-version'] as const
-    const handshakeHeaders = Object.fromEntries(names.map((name) => [name, headers[name] ?? '']))
-    const upstreamRequest = ask(
-      `${replicaOrigins[(preferredReplicaIndex + tried) % replicaOrigins.length]}${RELAY_PATH}`,
-      {
-        headers: {
-          ...handshakeHeaders,
-          connection: 'upgrade',
-          upgrade: 'websocket',
-          'sec-websocket-protocol': WEB_UI_PROTOCOL,
-        },
-        timeout: RESPONSE_TIMEOUT_MS,
-      },
-    )
-    const abortUpstream = (): void => void upstreamRequest.destroy()
-    socket.once('close', abortUpstream)
-    upstreamRequest.on('upgrade', ({ headers: upstreamHeaders }, upstream, upstreamHead) => {
-      upstreamRequest.setTimeout(0)
-      upstream.setTimeout(0)
-      const fields = ['upgrade', 'connection', 'sec-websocket-accept', 'sec-websocket-protocol']
-      const lines = fields.map((name) => `${name}: ${String(upstreamHeaders[name])}\r\n`)
-      socket.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`)
-      socket.write(upstreamHead)
-      upstream.write(head)
-      for (const [from, to] of [[socket, upstream] as const, [upstream, socket] as const]) {
-        from.pipe(to)
-        from.once('error', () => to.destroy())
-        from.once('close', () => to.destroy())
-      }
-    })
-    upstreamRequest.on('timeout', abortUpstream)
-    upstreamRequest.on('response', () => socket.destroy())
-    upstreamRequest.on('error', () => {
-      socket.off('close', abortUpstream)
-      if (tried + 1 < replicaOrigins.length && !socket.destroyed)
-        this.proxyWebSocket({ headers } as IncomingMessage, socket, head, tried + 1)
-      else socket.destroy()
-    })
-    upstreamRequest.end()
   }
 
   /**

@@ -7,7 +7,6 @@ import {
   type Details,
   type DetailsPart,
   type DeviceRow,
-  type FileChunk,
   type FileRow,
   type Media,
   type MessageFromAgent,
@@ -20,7 +19,6 @@ import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import type { ControlledAgent, PushApi } from './agent.ts'
 import { CommandError } from './auth/command-error.ts'
 import { DATA_SAVER_INTERVAL_MS, type FeedSubscriber, type StateFeed } from './feed.ts'
-import type { MediaReadRequest } from './media.ts'
 import type { IdempotencyCache } from './result-cache.ts'
 
 /** Maximum number of commands in flight per connection. */
@@ -37,7 +35,7 @@ const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_DETAILS_PARTS, 
 
 /** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */
 const READ_ONLY_COMMANDS: readonly Command['command'][] = [
-  ...(['subscribe', 'unsubscribe', 'watch', 'media', 'read'] as const),
+  ...(['subscribe', 'unsubscribe', 'watch', 'media'] as const),
   ...(['list', 'show', 'export', 'browse', 'devices', 'push-key'] as const),
 ]
 
@@ -65,7 +63,6 @@ export type ControlConnectionOptions = {
   readonly dataSaverFeed: StateFeed
   readonly resultCache: IdempotencyCache<CommandResult>
   readonly createMediaUrl: (infoHash: string, file: number) => Media
-  readonly readFileChunk: (wanted: MediaReadRequest, signal: AbortSignal) => Promise<FileChunk>
   /** Pairs, lists and revokes devices on behalf of this connection's user or device. */
   readonly devices: DeviceApi
   readonly push: PushApi
@@ -81,7 +78,6 @@ export class ControlConnection implements FeedSubscriber {
   private commandsInFlight = 0
   private watchedTorrent: WatchedTorrent | null = null
   private isClosed = false
-  private readonly abortOnClose = new AbortController()
 
   constructor(options: ControlConnectionOptions) {
     this.options = options
@@ -118,7 +114,6 @@ export class ControlConnection implements FeedSubscriber {
 
   onClose(): void {
     this.isClosed = true
-    this.abortOnClose.abort()
     this.unsubscribe()
     this.watchTorrent(null, [], false)
   }
@@ -173,7 +168,7 @@ export class ControlConnection implements FeedSubscriber {
   }
 
   private async runCommand(command: Command): Promise<CommandResult> {
-    const { agent, createMediaUrl, readFileChunk, devices, push, deviceName } = this.options
+    const { agent, createMediaUrl, devices, push, deviceName } = this.options
     switch (command.command) {
       case 'subscribe':
         return null
@@ -189,8 +184,6 @@ export class ControlConnection implements FeedSubscriber {
         return null
       case 'media':
         return createMediaUrl(command.torrent, command.file)
-      case 'read':
-        return await readFileChunk(command, this.abortOnClose.signal)
       case 'pair':
         return devices.issuePairingOffer()
       case 'devices':

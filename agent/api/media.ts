@@ -6,7 +6,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
-import type { FileChunk, Media as MediaUrl } from '@skep/wire/agent/control.ts'
+import type { Media as MediaUrl } from '@skep/wire/agent/control.ts'
 import type { ControlledAgent, MediaFile } from './agent.ts'
 import type { AccessControl } from './auth/access.ts'
 import { CommandError } from './auth/command-error.ts'
@@ -40,11 +40,6 @@ const MEDIA_TYPES_BY_EXTENSION: Readonly<Record<string, string>> = {
   ts: 'video/mp2t',
   webm: 'video/webm',
 }
-/**
- * Maximum bytes returned by one `read` command. It is small because several reads share the connection with
- * state updates.
- */
-const MAX_READ_CHUNK_BYTES = 128 * 1024
 const ATTACHMENT_CONTENT_TYPE = 'application/octet-stream'
 /** Content Security Policy for attachments: no scripts and no subresources. */
 const ATTACHMENT_CSP = "sandbox; default-src 'none'"
@@ -56,8 +51,6 @@ const INLINE_MEDIA_CSP = "sandbox allow-same-origin; default-src 'none'; img-src
 /** Maximum number of concurrent file streams. A player opens two or three. */
 const MAX_CONCURRENT_STREAMS = 32
 const MEDIA_PATH_PATTERN = /^\/media\/([0-9a-f]{40})\/(\d{1,9})\/(\d{1,16})\/([\w-]{43})\/[^/]*$/
-
-export type MediaReadRequest = { readonly torrent: string; readonly file: number; readonly from: number }
 
 export class MediaServer {
   private readonly agent: ControlledAgent
@@ -96,24 +89,6 @@ export class MediaServer {
   }
 
   /**
-   * Reads one chunk of a file. Rejects with a command error if the file is unknown or the torrent is paused.
-   */
-  async readChunk({ torrent, file, from }: MediaReadRequest, signal: AbortSignal): Promise<FileChunk> {
-    const found = this.agent.openMediaFile(torrent, file)
-    if (found === null) throw new CommandError('unknown', `file ${file} not found in torrent ${torrent}`)
-    const { name, sizeBytes } = found
-    const to = Math.min(sizeBytes, from + MAX_READ_CHUNK_BYTES)
-    const parts: Uint8Array[] = []
-    if (from < to)
-      for await (const part of found.read(from, to, AbortSignal.any([signal, this.stopController.signal])))
-        parts.push(part)
-    const bytes = Buffer.concat(parts)
-    if (from + bytes.length < to)
-      throw new CommandError('impossible', 'the torrent is paused; resume it first')
-    return { bytes: bytes.toString('base64'), sizeBytes, type: mediaTypeOf(name) ?? ATTACHMENT_CONTENT_TYPE }
-  }
-
-  /**
    * Serves an HTTP request under `/media/` and returns true. Returns false for any other path. `admit` is
    * called for a valid signature, and returns false if it has closed the connection.
    */
@@ -143,7 +118,8 @@ export class MediaServer {
     if (found instanceof CommandError) return sendError(response, 409, found.message)
     if (found === null) return sendError(response, 404, 'the torrent was removed')
     const range = parseRange(request.headers.range, found.sizeBytes)
-    const type = mediaTypeOf(found.name)
+    // Browsers ignore the `download` attribute of a link to another origin, so the URL asks for an attachment.
+    const type = path.endsWith('?download') ? null : mediaTypeOf(found.name)
     response.setHeader('accept-ranges', 'bytes')
     response.setHeader('cache-control', 'private, no-store')
     response.setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_MEDIA_CSP)

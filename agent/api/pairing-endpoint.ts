@@ -26,7 +26,7 @@ export async function handlePairingRequest(
   const parsed = body === null ? null : readPairingRequest(String(body))
   if (parsed === null) return { code: 400, text: 'a pairing request must be JSON with code and name\n' }
   try {
-    const reply = await devices.pair(parsed, { route: 'direct', network }, nowMs)
+    const reply = await devices.pair(parsed, network, nowMs)
     return { code: 200, text: JSON.stringify(reply), type: 'application/json' }
   } catch (error) {
     if (error instanceof CommandError) return { code: 503, text: `${error.message}\n` }

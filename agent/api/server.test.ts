@@ -74,8 +74,7 @@ async function startControlServer(t: TestContext, enableTls: ControlServerOption
   const server = new ControlServer({
     clusterProxy: null,
     devices,
-    webUiAddresses: () => ({ origins: ['http://192.0.2.1:5550'], local: false, relay: null }),
-    onPairingCodeIssued: () => {},
+    webUiAddresses: () => ({ origins: ['http://192.0.2.1:5550'], local: false, controlHostFlag: '' }),
     push: {
       getVapidPublicKey: async () => 'key',
       subscribe: async () => {},
@@ -83,7 +82,7 @@ async function startControlServer(t: TestContext, enableTls: ControlServerOption
       sendTestNotification: async () => {},
     },
     agent,
-    accessControl: new AccessControl(CONTROL_TOKEN, [], devices),
+    accessControl: new AccessControl(CONTROL_TOKEN, [], ['https://Home.example:443/'], devices),
     now: () => clock.now,
     enableTls,
     handleProbeOrMetrics: async (path) => (path === '/livez' ? { code: 200, text: 'ok\n' } : null),
@@ -150,6 +149,21 @@ test('rejects requests with an unknown Host or a foreign Origin', async (t) => {
   assert.equal(await statusFor({ origin: `http://127.0.0.1:${port}` }), 200)
   // Another port on the same machine is a different origin.
   assert.equal(await statusFor({ origin: 'http://127.0.0.1:1' }), 403)
+})
+
+test('accepts requests and WebSockets from exactly the allowed origins, and still checks Host', async (t) => {
+  const { port } = await startControlServer(t)
+  const origin = 'https://home.example'
+  assert.equal((await httpGet(port, '/livez', { origin })).headers['access-control-allow-origin'], origin)
+  assert.equal((await httpGet(port, '/livez', { origin, host: 'evil.example' })).code, 403)
+  const upgrade = { connection: 'upgrade', upgrade: 'websocket' }
+  // The handshake passes the origin check, and then lacks its key.
+  assert.equal((await httpGet(port, CONTROL_PATH, { ...upgrade, origin })).code, 400)
+  for (const other of ['http://home.example', `${origin}:8443`, `${origin}.evil.example`]) {
+    const { code, headers } = await httpGet(port, '/livez', { origin: other })
+    assert.deepEqual([code, headers['access-control-allow-origin']], [403, undefined])
+    assert.equal((await httpGet(port, CONTROL_PATH, { ...upgrade, origin: other })).code, 403)
+  }
 })
 
 test('each reply carries the id of its command, whether that succeeds, fails, is malformed or throws', async (t) => {
@@ -224,14 +238,6 @@ async function sendCommandForTestTorrent(
 
 const requestMediaUrl = async (port: number, file: number, token = CONTROL_TOKEN): Promise<Media> =>
   (await sendCommandForTestTorrent(port, { command: 'media', file }, token)) as Media
-
-test("the `read` command returns a torrent file's bytes from an offset, and no bytes at the end of the file", async (t) => {
-  const { port } = await startControlServer(t)
-  const read = (from: number): Promise<unknown> =>
-    sendCommandForTestTorrent(port, { command: 'read', file: 0, from })
-  assert.deepEqual(await read(4), { bytes: btoa('456789'), sizeBytes: 10, type: 'video/mp4' })
-  assert.deepEqual(await read(10), { bytes: '', sizeBytes: 10, type: 'video/mp4' })
-})
 
 test('serves byte ranges for a signed media URL until it expires', async (t) => {
   const { port, clock } = await startControlServer(t)

@@ -1,5 +1,5 @@
 // The control port's HTTP server. It serves commands over WebSocket, media, the web UI, probes and metrics,
-// and is the agent's only user of the `ws` package. Rejects cross-origin requests (see auth/access.ts), slow
+// and is the agent's only user of the `ws` package. Rejects unknown origins (see auth/access.ts), slow
 // or oversized requests, and connections over a client's share (docs/decisions/0034-fair-shares.md).
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
@@ -8,22 +8,19 @@ import type { Duplex } from 'node:stream'
 import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
 import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
 import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
-import { WEB_UI_PROTOCOL } from '@skep/wire/agent/agent-relay.ts'
-import type { Media as MediaPlaced, PairingOffer } from '@skep/wire/agent/control.ts'
+import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import {
   CLOSE,
   CONTROL_PATH,
   encodeCloseReason,
   MAX_CONTROL_MESSAGE_BYTES,
   PROTOCOL,
-  RELAY_PATH,
 } from '@skep/wire/agent/control-socket.ts'
 import { PAIRING_PATH } from '@skep/wire/agent/pairing.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { WebUiFiles } from '../../pwa/files.ts'
 import type { ControlledAgent, PushApi } from './agent.ts'
 import type { AccessControl } from './auth/access.ts'
-import { CommandError } from './auth/command-error.ts'
 import { type DeviceRegistry, type Principal, slotOwnerOf } from './auth/devices.ts'
 import { type ClusterProxy, isClusterApiPath, sendConnectError } from './cluster-proxy.ts'
 import { type CommandResult, ControlConnection, type ControlSocket, type DeviceApi } from './connection.ts'
@@ -46,6 +43,11 @@ const PING_INTERVAL_MS = 20_000
 /** Time to wait for the client to complete the close handshake, in milliseconds. */
 const CLOSE_HANDSHAKE_TIMEOUT_MS = 1000
 const LOOPBACK_ADDRESS_PATTERN = /^(::ffff:)?127\.|^::1$/
+/** The wildcard does not cover `authorization` (Fetch Standard, "CORS non-wildcard request-header name"). */
+const CORS_PREFLIGHT_HEADERS = {
+  'access-control-allow-headers': 'authorization, *',
+  'access-control-max-age': '600',
+}
 const TLS_REQUIRED_MESSAGE = 'remote clients must use https:// or wss:// on this port'
 
 export const QBITTORRENT_API_PREFIX = '/api/v2/'
@@ -59,8 +61,6 @@ export type ControlServerOptions = {
   readonly push: PushApi
   /** Returns the addresses at which the web UI is reachable, for a `PairingOffer`. */
   readonly webUiAddresses: () => Omit<PairingOffer, 'code' | 'expiresAt'>
-  /** Called when a pairing code has been issued. */
-  readonly onPairingCodeIssued: (code: string) => void
   /** Handles a GET request for a health probe or the metrics. Resolves to null if the path is unknown. */
   readonly handleProbeOrMetrics: (path: string) => Promise<ControlHttpResponse | null>
   /**
@@ -86,8 +86,6 @@ export type ControlServerOptions = {
   /** Reports an unexpected exception thrown by a command or request. */
   readonly onInternalError: (error: unknown, command: string) => void
 }
-
-export type ConnectionHandlers = { receive(text: string): void; onClose(): void }
 
 export class ControlServer {
   private readonly options: ControlServerOptions
@@ -191,11 +189,15 @@ export class ControlServer {
       response.end(method === 'HEAD' ? undefined : text)
     }
     const rejection = this.options.accessControl.findOriginViolation(headers.host, headers.origin)
+    // Any page may read why its pairing request is rejected, so that a web UI can tell its user what to allow.
+    if (headers.origin !== undefined && (rejection === null || url === PAIRING_PATH))
+      response.setHeader('access-control-allow-origin', headers.origin)
     if (rejection !== null) return respond({ code: 403, text: `${rejection}\n` })
     if (this.isRemotePlaintext(request)) {
       response.setHeader('location', `https://${headers.host}${url}`)
       return respond({ code: 308, text: `${TLS_REQUIRED_MESSAGE}\n` })
     }
+    if (method === 'OPTIONS') return void response.writeHead(204, CORS_PREFLIGHT_HEADERS).end()
     if (isClusterApiPath(url)) return await this.authenticateAndProxyCall(request, response)
     const admit = (principal: Principal): boolean => this.admitOrClose(request.socket, principal)
     if (url.startsWith(QBITTORRENT_API_PREFIX))
@@ -271,10 +273,6 @@ export class ControlServer {
     const rejection =
       accessControl.findOriginViolation(headers.host, headers.origin) ??
       (this.isRemotePlaintext(request) ? TLS_REQUIRED_MESSAGE : null)
-    if (rejection === null && url === RELAY_PATH && this.options.clusterProxy !== null) {
-      this.proxyToRelay(this.options.clusterProxy, request, socket, head)
-      return
-    }
     if (rejection !== null || url !== CONTROL_PATH) {
       const [code, text] =
         rejection === null
@@ -300,25 +298,8 @@ export class ControlServer {
     })
   }
 
-  /** Proxies a web UI connection to another agent that is connected to the local cluster's relay. */
-  private proxyToRelay(cluster: ClusterProxy, request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    const principal = this.options.accessControl.authenticateWebSocket(
-      request.headers['sec-websocket-protocol'],
-      WEB_UI_PROTOCOL,
-    )
-    if (principal === null) {
-      rejectUpgrade(socket, '401 Unauthorized', 'a valid token is required')
-      return
-    }
-    if (!this.admitOrClose(request.socket, principal)) return
-    const revoked = (): void => void socket.destroy()
-    principal.revokedSignal.addEventListener('abort', revoked)
-    socket.once('close', () => principal.revokedSignal.removeEventListener('abort', revoked))
-    cluster.proxyWebSocket(request, socket, head)
-  }
-
   private acceptWebSocket(webSocket: WebSocket, principal: Principal, socket: Duplex): void {
-    const handlers = this.attachConnection(principal, {
+    const connection = this.createConnection(principal, {
       send: (text: string) => {
         if (webSocket.bufferedAmount > MAX_SEND_BUFFER_BYTES) webSocket.terminate()
         else webSocket.send(text)
@@ -332,67 +313,50 @@ export class ControlServer {
     this.pingStateByWebSocket.set(webSocket, connected)
     webSocket.on('message', (data: RawData, binary) => {
       if (binary) closeWebSocket(webSocket, CLOSE.malformed, 'binary messages are not supported')
-      else if (webSocket.readyState === webSocket.OPEN) handlers.receive(String(data))
+      else if (webSocket.readyState === webSocket.OPEN) connection.receive(String(data))
     })
     // Any received bytes count as a pong, because the real pong may be queued behind the slow upload of a
     // large .torrent file.
     socket.on('data', () => {
       connected.hasRespondedToPing = true
     })
+    const revoked = (): void => closeWebSocket(webSocket, CLOSE.unauthorized, 'this device was revoked')
+    principal.revokedSignal.addEventListener('abort', revoked)
+    const onDisconnect = this.options.devices.trackConnection(principal, this.options.now)
     webSocket.once('close', () => {
       this.pingStateByWebSocket.delete(webSocket)
-      handlers.onClose()
+      principal.revokedSignal.removeEventListener('abort', revoked)
+      onDisconnect()
+      connection.onClose()
     })
   }
 
-  /**
-   * Attaches an authenticated connection, either direct or through a cluster's relay. Returns its message and
-   * close handlers.
-   */
-  attachConnection(principal: Principal, socket: ControlSocket, isRelayed = false): ConnectionHandlers {
+  private createConnection(principal: Principal, socket: ControlSocket): ControlConnection {
     const { agent, devices, push, now, onInternalError } = this.options
-    const createMediaUrl = (infoHash: string, file: number): MediaPlaced => {
-      if (isRelayed)
-        throw new CommandError('impossible', 'media URLs are not available through the relay; use `read`')
-      return this.mediaServer.createSignedUrl(infoHash, file, principal)
-    }
     const deviceApi: DeviceApi = {
       issuePairingOffer: () => this.issuePairingOffer(principal),
       listDevices: () => devices.listDeviceRows(principal),
       revoke: (device) => devices.revoke(device),
     }
     const { stateFeed, dataSaverFeed, resultCache } = this
-    const connection = new ControlConnection({
+    return new ControlConnection({
       socket,
       agent,
       stateFeed,
       resultCache,
-      createMediaUrl,
+      createMediaUrl: (infoHash, file) => this.mediaServer.createSignedUrl(infoHash, file, principal),
       devices: deviceApi,
       now,
       onInternalError,
       push,
       dataSaverFeed,
       deviceName: principal.deviceName,
-      readFileChunk: (wanted, signal) => this.mediaServer.readChunk(wanted, signal),
     })
-    const revoked = (): void => socket.close(CLOSE.unauthorized, 'this device was revoked')
-    principal.revokedSignal.addEventListener('abort', revoked)
-    const onDisconnect = devices.trackConnection(principal, now)
-    return {
-      receive: (text) => connection.receive(text),
-      onClose: () => {
-        principal.revokedSignal.removeEventListener('abort', revoked)
-        onDisconnect()
-        connection.onClose()
-      },
-    }
   }
 
   /** Issues a pairing code on behalf of the given user or device. */
   issuePairingOffer(principal: Principal): PairingOffer {
     const issued = this.options.devices.issuePairingCode(principal, this.options.now())
-    this.options.onPairingCodeIssued(issued.code)
     return { ...issued, ...this.options.webUiAddresses() }
   }
 

@@ -8,8 +8,7 @@ import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
-import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
-import { formatPairingCode, pairingUrl, relayedPairingUrl } from '@skep/wire/agent/pairing.ts'
+import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { encode } from 'uqr'
 import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
 
@@ -45,9 +44,7 @@ async function runPairCommand(context: CommandContext): Promise<number> {
   const offer = url === null ? offered : { ...offered, origins: [url], local: false }
   const address = pairingUrl(offer.origins[0]!, offer.code)
   const display = { hasColors: process.stdout.isTTY, newCodeHint: 'run this command again' }
-  const relayUrl =
-    offer.relay === null ? null : relayedPairingUrl(offer.relay.origin, offer.code, offer.relay.key)
-  if (json) printJson(context, { ...offer, address, relayed: relayUrl })
+  if (json) printJson(context, { ...offer, address })
   else print(formatPairingInstructions(offer, display))
   return OK
 }
@@ -67,16 +64,14 @@ export type PairingInstructionOptions = {
 
 /** Returns the text that tells the user how to open the web UI and pair a device. */
 export function formatPairingInstructions(
-  { code, origins, local, relay, controlHostFlag = '--control-host' }: PairingOffer,
+  { code, origins, local, controlHostFlag }: PairingOffer,
   display: PairingInstructionOptions,
 ): string {
   const [origin = ''] = origins
   const address = pairingUrl(origin, code)
-  const relayUrl = relay === null ? null : relayedPairingUrl(relay.origin, code, relay.key)
-  const qrCodeLines =
-    relayUrl !== null || !local
-      ? ['', ...renderQrCodeLines(relayUrl ?? address, display.hasColors).map((line) => `    ${line}`), '']
-      : []
+  const qrCodeLines = local
+    ? []
+    : ['', ...renderQrCodeLines(address, display.hasColors).map((line) => `    ${line}`), '']
   const more = local
     ? `Only this machine can open it. To get a QR code for a phone, restart with ${controlHostFlag} 0.0.0.0, preferably with TLS`
     : origin.startsWith('https:')
@@ -85,13 +80,7 @@ export function formatPairingInstructions(
   return [
     `  Web UI       ${address}`,
     `               Or open ${origin} and enter ${formatPairingCode(code)}. The code works once, for two minutes. For a new one: ${display.newCodeHint}`,
-    ...(relayUrl === null
-      ? []
-      : [
-          `  Via relay    ${relayUrl}`,
-          `               Or open ${relay!.origin}${AGENTS_PATH} and enter the code there.`,
-        ]),
-    ...(more === null || relayUrl !== null ? [] : [`               ${more} (docs/agent/remote-access.md).`]),
+    ...(more === null ? [] : [`               ${more} (docs/agent/remote-access.md).`]),
     ...qrCodeLines,
   ].join('\n')
 }

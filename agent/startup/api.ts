@@ -2,7 +2,6 @@
 // are stored in the data directory.
 
 import { readFile } from 'node:fs/promises'
-import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
@@ -13,7 +12,6 @@ import { enableTls } from '@skep/cli/tls/server-tls.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { AccessControl, LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
 import { ClusterProxy } from '../api/cluster-proxy.ts'
-import type { RelaySessionOptions } from '../api/relayed-session.ts'
 import { type ControlHttpResponse, ControlServer } from '../api/server.ts'
 import type { Network } from '../network/network.ts'
 import type { AgentConfig } from '../options.ts'
@@ -25,7 +23,6 @@ import type { StartupContext } from './agent.ts'
 import { loadPairedDevices } from './devices.ts'
 import { createAgentMetrics, type MetricSources } from './metrics.ts'
 import { listenWithPortFallback } from './ports.ts'
-import { connectToRelayIfConfigured, type RunningRelay } from './relay.ts'
 import { loadOrCreateControlToken } from './token.ts'
 import { webUiOrigins } from './ui-origins.ts'
 
@@ -61,7 +58,12 @@ export async function openControlApi(
   })
   const devices = await loadPairedDevices(dataDir, log, (device) => push.onDeviceRevoked(device))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
-  const accessControl = new AccessControl(await loadOrCreateControlToken(config), names, devices)
+  const accessControl = new AccessControl(
+    await loadOrCreateControlToken(config),
+    names,
+    config.controlOrigins,
+    devices,
+  )
   const control = new ControlServer({
     agent,
     devices,
@@ -82,22 +84,12 @@ export async function openControlApi(
         extraHostNames: config.controlNames,
         certificateNames: certificate?.value.names ?? null,
       }),
-      relay: relay?.pairingInfo ?? null,
       controlHostFlag: agentOptionName('control-host'),
     }),
-    onPairingCodeIssued: (code) => relay?.client.registerPairingCode(code),
     handleProbeOrMetrics: (path) => respondToProbeOrMetrics(path, handlers),
     enableTls: certificate === null ? null : (server) => enableTls(server, certificate),
     onInternalError: (error, command) => log.error({ err: error, command }, 'internal error in a command'),
   })
-  const sessionOptions: Omit<RelaySessionOptions, 'agentPrivateKey'> = {
-    agentName: config.name ?? hostname(),
-    devices,
-    now: Date.now,
-    attachToControlServer: (principal, socket) => control.attachConnection(principal, socket, true),
-  }
-  const relay: RunningRelay | null = await connectToRelayIfConfigured(config, sessionOptions, network, log)
-  shutdownCleanups.push(() => relay?.client.stop())
   const port: number = await listenWithPortFallback(
     { flagName: 'control-port', port: config.controlPort, isDefaultPort: isOptionAtDefault('controlPort') },
     log,

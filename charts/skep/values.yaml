@@ -220,6 +220,20 @@ agents:
     labels: {}
     # -- Annotations for the Services. $(ORDINAL) expands to the agent's ordinal.
     annotations: {}
+  webUi:
+    # -- Origins of the web UIs that may control all agents. The default is that of `kubectl port-forward POD 5550`.
+    origins: ["http://127.0.0.1:5550"]
+    # -- Host names under which browsers reach the agents, such as those of an Ingress. IP addresses and localhost always work.
+    hostNames: []
+    service:
+      # -- Create a Service named POD-web for each agent's web UI. It serves plain HTTP on port 5550.
+      enabled: false
+      # -- Service type: ClusterIP, NodePort or LoadBalancer.
+      type: ClusterIP
+      # -- Node port of the first agent. The others use the following ports. If 0, Kubernetes chooses them.
+      firstNodePort: 0
+      # -- Annotations for the Services. $(ORDINAL) expands to the agent's ordinal.
+      annotations: {}
 
 ingress:
   # -- Create an Ingress for HTTP announces.
@@ -256,6 +270,8 @@ networkPolicy:
   metricsFrom: []
   # -- NetworkPolicy peers that may announce. If empty, all sources are allowed.
   clientsFrom: []
+  # -- NetworkPolicy peers that may reach the agents' web UI if agents.webUi.service is enabled. If empty, all sources are allowed.
+  webUiFrom: []
 
 serviceMonitor:
   # -- Create Prometheus Operator monitors for the operator, all trackers that it watches, and the agents.

@@ -283,12 +283,12 @@ export const TRACKERS = listOption(
   (item) => /^(udp|https?):\/\/[^\s/]+/.test(item) && URL.canParse(item),
 )
 
-/** HTTP(S) URLs of tracker clusters, optionally announce URLs with a passkey. */
-export const RELAYS = listOption(
+/** Origins of web pages (RFC 6454). There are no wildcards. */
+export const WEB_ORIGINS = listOption(
   'url,...',
-  'HTTP or HTTPS tracker URLs',
+  'http:// or https:// URLs without a path',
   0,
-  (item) => /^https?:\/\/[^\s/]+/.test(item) && URL.canParse(item),
+  (item) => /^https?:\/\/[^\s/?#@*]+\/?$/i.test(item) && URL.canParse(item),
 )
 
 /** A SOCKS5 proxy URL, or null. User name and password have at most 255 bytes each (RFC 1929). */

@@ -639,8 +639,7 @@ describe('Helm chart', () => {
       await notes(...toSetFlags(paired)),
       /https:\/\/ADDRESS:8168\/app[\s\S]*port-forward skep-agents-0 5550/,
     )
-    const relayed = { ...paired, 'agents.clientKeySecret': 'key' }
-    assert.match(await notes(...toSetFlags(relayed)), /https:\/\/ADDRESS:8168\/agents/)
+    assert.match(await notes(...toSetFlags({ 'agents.replicas': 2 })), /port-forward skep-agents-1 5551:5550/)
   })
 })
 

@@ -22,7 +22,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { openTarget, type Target } from './cluster/target.ts'
 import { writeDiagnostics } from './diagnostics.ts'
 import { addressesScenario } from './scenarios/addresses.ts'
-import { agentsScenario } from './scenarios/agents.ts'
+import { agentsScenario, pairingScenario } from './scenarios/agents.ts'
 import { certificatesScenario, deniedScenario } from './scenarios/certificates.ts'
 import {
   helmTestScenario,
@@ -73,6 +73,7 @@ const SCENARIOS: readonly Scenario[] = [
   datasetFaultsScenario,
   createScenario,
   webUiScenario,
+  pairingScenario,
   deniedScenario,
   lintScenario,
   helmTestScenario,

@@ -1,23 +1,23 @@
-// Tests pairing devices with agents, directly and through the relay of a tracker cluster.
+// Tests pairing devices with agents, and controlling several agents from one web UI.
 
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect } from '@playwright/test'
+import { expect, type Page } from '@playwright/test'
 import { type Agent, startCluster } from './support/agent.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, PHONE } from './support/testbed.ts'
 import { uploadLargeTorrent } from './support/upload.ts'
 
-/** Large enough that the file takes more than one `read` chunk. */
-const TEST_FILE_LINE_COUNT = 20_000
+/** Returns a pairing link with the host name `localhost`, which is another site than 127.0.0.1. */
+const createCrossSiteOffer = async (agent: Agent): Promise<{ address: string; code: string }> =>
+  JSON.parse(await agent.run('pair', '--json', '--url', agent.origin.replace('127.0.0.1', 'localhost')))
 
-async function publishTestFile(agent: Agent, name: string): Promise<void> {
-  writeFileSync(join(agent.downloads, name), name.repeat(TEST_FILE_LINE_COUNT))
-  await agent.publish(join(agent.downloads, name))
+async function addAgent(page: Page, url: string, code?: string): Promise<void> {
+  await page.getByRole('link', { name: 'Settings' }).click()
+  await page.getByLabel('Agent URL').fill(url)
+  if (code !== undefined) await page.getByLabel('Pairing code').fill(code)
+  await page.getByRole('button', { name: 'Pair agent' }).click()
 }
-
-const createPairingOffer = async (agent: Agent): Promise<{ relayed: string; code: string }> =>
-  JSON.parse(await agent.run('pair', '--json'))
 
 test('pairs a device by a single-use URL or code, and locks out a revoked device at once', async ({
   testbed,
@@ -47,74 +47,69 @@ test('pairs a device by a single-use URL or code, and locks out a revoked device
   expect(await phone.getByText('mine.bin').count()).toBe(0)
 })
 
-test('pairs with a second agent from the settings, and remembers it', async ({ testbed }) => {
-  const [home, away] = [await testbed.startAgent('home'), await testbed.startAgent('away')]
-  await away.publishRandom('remote.bin', 1 << 18)
+test('controls a second agent only while that agent allows the origin of the web UI', async ({ testbed }) => {
+  test.slow()
+  const flags = ['--name=work']
+  const [home, work] = await Promise.all([
+    testbed.startAgent('home', ['--name=home']),
+    testbed.startAgent('work', flags),
+  ])
+  await Promise.all([home.publishRandom('one.bin', 1 << 16), work.publishRandom('two.png', 1 << 18)])
   const page = await testbed.openPage(home.url, PHONE)
-  await page.getByRole('link', { name: 'Settings' }).click()
-  const { address } = JSON.parse(await away.run('pair', '--json')) as { address: string }
-  await page.getByLabel('Agent URL').fill(address)
-  await page.getByRole('button', { name: 'Open' }).click()
-  await expect(page.getByText('remote.bin')).toBeVisible()
-  await page.goto(`${home.origin}/#/settings`)
-  await page.getByRole('link', { name: new URL(away.origin).host }).click()
-  await expect(page.getByText('remote.bin')).toBeVisible()
+  const notAllowed = page.getByText(`${home.origin} are not allowed: add that origin to --control-origins`)
+  await addAgent(page, (await createCrossSiteOffer(work)).address)
+  await expect(notAllowed).toBeVisible()
+  work.kill()
+  await addAgent(page, work.origin, '00000000')
+  await expect(page.getByText(`Cannot reach ${work.origin}`)).toBeVisible()
+  flags.push(`--control-origins=${home.origin}`)
+  await work.start()
+  const { address, code } = await createCrossSiteOffer(work)
+  await addAgent(page, new URL(address).host, '00000000')
+  await expect(page.getByText('Invalid code')).toBeVisible()
+  await addAgent(page, new URL(address).host, code)
+  await expect(page.getByText('two.png')).toBeVisible()
+  await uploadLargeTorrent(page, work.downloads)
+  // The combined list shows each torrent with its agent.
+  await page.getByRole('link', { name: 'work', exact: true }).click()
+  await page.getByRole('button', { name: 'Pause: one.bin, home' }).click()
+  await expect(page.getByRole('button', { name: 'Resume: one.bin, home' })).toBeVisible()
+  await Promise.all([page.waitForEvent('load'), page.getByRole('link', { name: 'two.png' }).click()])
+  const saved = page.waitForEvent('download')
+  await page.getByRole('button', { name: 'Save: two.png' }).click()
+  expect(readFileSync(await (await saved).path()).equals(readFileSync(join(work.downloads, 'two.png')))).toBe(
+    true,
+  )
+  expect(page.url()).toContain(home.origin)
+  work.kill()
+  flags.pop()
+  await work.start()
+  await expect(notAllowed).toBeVisible()
 })
 
-test('reaches two agents through any replica, and reconnects when their replica is killed', async ({
+test("plays another agent's media and shows its cluster, and forgets it after a revocation", async ({
   testbed,
 }) => {
   test.slow()
-  const { agent, httpPorts, pids } = await startCluster(testbed, { SKEP_RELAY_AGENTS: 'anyone' })
-  const [first, second] = [...httpPorts.values()]
-  const relays = [...httpPorts.values()].map((port) => `http://127.0.0.1:${port}`).join()
-  const [home, work] = await Promise.all(
-    ['home', 'work'].map((name) => testbed.startAgent(name, ['--relay', relays, '--name', name])),
-  )
-  await Promise.all([publishTestFile(home!, 'one.bin'), publishTestFile(work!, 'two.bin')])
-  const page = await (await testbed.newBrowserContext(PHONE)).newPage()
-  // Pair by the QR code's URL, through a different replica than the one the agents are connected to.
-  await page.goto((await createPairingOffer(home!)).relayed.replace(`:${first}/`, `:${second}/`))
-  await expect(page.getByText('one.bin')).toBeVisible()
-  await uploadLargeTorrent(page, home!.downloads)
-  await page.evaluate("location.hash = '#/'")
-  // Pair by code alone, trying a wrong one first.
-  await page.getByRole('link', { name: 'Settings' }).click()
-  const { code } = await createPairingOffer(work!)
-  const enter = async (text: string): Promise<void> => {
-    await page.getByLabel('Agent URL').fill(text)
-    await page.getByRole('button', { name: 'Open' }).click()
-  }
-  await enter(`${code.slice(0, 2)}${code[2] === '7' ? '8' : '7'}${code.slice(3)}`)
-  await expect(page.getByRole('alert').getByText('Invalid code')).toBeVisible()
-  await enter(code)
-  await expect(page.getByText('two.bin')).toBeVisible()
-  // The combined list shows each torrent with its agent.
-  await page.getByRole('link', { name: 'work' }).click()
-  const row = (name: string, agent: string) =>
-    page.getByRole('listitem').filter({ hasText: name }).filter({ hasText: agent })
-  await expect(row('one.bin', 'home')).toBeVisible()
-  await expect(row('two.bin', 'work')).toBeVisible()
-  // Files are downloaded through the relay too.
-  await row('two.bin', 'work').getByRole('link').click()
-  await page.getByRole('button', { name: 'Save: two.bin' }).click()
-  const saved = page.waitForEvent('download')
-  await page.getByRole('dialog').getByRole('link', { name: 'Save' }).click()
-  expect(readFileSync(await (await saved).path(), 'utf8')).toBe('two.bin'.repeat(TEST_FILE_LINE_COUNT))
+  const home = await testbed.startAgent('home', ['--name=home'])
+  const env = { SKEP_AGENT_NAME: 'work', SKEP_AGENT_CONTROL_ORIGINS: home.origin }
+  const { agent: work } = await startCluster(testbed, env, 1)
+  await work.publishRandom('song.mp3', 1 << 16)
+  const page = await testbed.openPage(home.url, PHONE)
+  await addAgent(page, (await createCrossSiteOffer(work)).address)
+  await page.getByRole('link', { name: 'song.mp3' }).click()
+  const media = page.waitForResponse(/localhost.*song\.mp3$/)
+  await page.getByRole('button', { name: 'Play: song.mp3' }).click()
+  expect((await media).headers()['access-control-allow-origin']).toBe(home.origin)
   await page.getByRole('button', { name: 'Close' }).click()
-  await page.getByRole('link', { name: 'work' }).click()
-  await expect(row('two.bin', 'work')).toBeVisible()
-  process.kill([...pids.values()][0]!, 'SIGKILL')
-  await publishTestFile(home!, 'three.bin')
-  await expect(row('three.bin', 'home')).toBeVisible()
-  await page.getByRole('button', { name: 'Pause: three.bin, home' }).click()
-  await expect(page.getByRole('button', { name: 'Resume: three.bin, home' })).toBeVisible()
-  await row('three.bin', 'home').getByRole('link').click()
-  await expect(page.getByRole('heading', { name: 'three.bin' })).toBeVisible()
-  // The cluster's local agent proxies its web UI to the relayed agents.
-  const local = await testbed.openPage(agent.url, PHONE)
-  await local.getByRole('link', { name: 'Settings' }).click()
-  await local.getByLabel('Agent URL').fill((await createPairingOffer(work!)).relayed)
-  await local.getByRole('button', { name: 'Open' }).click()
-  await expect(local.getByText('two.bin')).toBeVisible()
+  await page.getByRole('link', { name: 'Cluster' }).click()
+  await expect(page.getByText(/is the only replica/)).toBeVisible()
+  const [device] = JSON.parse(await work.run('devices', '--json')) as { name: string }[]
+  await work.run('devices', 'revoke', device!.name)
+  await expect(page.getByText('This device was revoked')).toBeVisible()
+  await Promise.all([page.waitForEvent('load'), page.getByRole('button', { name: 'Show: home' }).click()])
+  await page.getByRole('link', { name: 'Settings' }).click()
+  await page.getByRole('button', { name: 'Remove: work' }).click()
+  await expect(page.getByRole('button', { name: 'Show: work' })).toHaveCount(0)
+  await expect(page.getByRole('link', { name: 'All agents' })).toHaveCount(0)
 })

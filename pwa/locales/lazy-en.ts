@@ -71,7 +71,14 @@ export const lazyEn = {
   agentRevoked: 'Revoked',
   agentAddress: 'Agent URL or pairing link',
   invalidAgentAddress: 'Enter the URL of another agent.',
-  openAgent: 'Open',
+  addAgent: 'Pair agent',
+  addAgentText: (origin: string) =>
+    `To add an agent, start it with --control-origins ${origin}, and run "npx skep agent pair" there.`,
+  agentRejected: (reason: string) => `The agent rejected the request: ${reason}`,
+  agentUnreachable: (origin: string) =>
+    `Cannot reach ${origin}. Open that URL in this browser to check the address and the certificate.`,
+  agentNeedsTls:
+    'This page uses HTTPS, so the browser blocks an agent at an http:// URL. Use its https:// URL.',
   devices: 'Devices',
   thisDevice: 'this device',
   connected: 'Connected',
@@ -104,7 +111,7 @@ export const lazyEn = {
   },
   notifications: 'Notifications',
   enableNotifications: 'Enable notifications on this device',
-  notificationSource: 'From your agent: when a download completes or fails.',
+  notificationSource: 'From the current agent: when a download completes or fails.',
   pushUnavailable: 'Push is not available in this browser. Notifications appear only while Skep is open.',
   notificationsEncrypted: 'Notifications are encrypted for this device. The push service cannot read them.',
   installFirst:
@@ -158,9 +165,6 @@ export const lazyEn = {
   addLabel: 'Add',
   removeLabel: (label: string) => `Remove label ${label}`,
   save: 'Save',
-  relayProgress: (share: string) => `Downloading through the relay: ${share}`,
-  tooLarge: (max: string) =>
-    `The relay supports files of up to ${max}. Connect to the agent directly to save this file.`,
   removeAdopted: 'Include files that Skep did not download',
   filesKept: (n: number) => (n === 1 ? '1 file was left in place' : `${n} files were left in place`),
   keptReasons: {

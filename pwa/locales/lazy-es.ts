@@ -74,7 +74,14 @@ export const lazyEs: LazyMessages = {
   agentRevoked: 'Revocado',
   agentAddress: 'URL del agente o enlace de emparejamiento',
   invalidAgentAddress: 'Escribe la URL de otro agente.',
-  openAgent: 'Abrir',
+  addAgent: 'Emparejar agente',
+  addAgentText: (origin) =>
+    `Para añadir un agente, inícialo con --control-origins ${origin} y ejecuta allí "npx skep agent pair".`,
+  agentRejected: (reason) => `El agente ha rechazado la solicitud: ${reason}`,
+  agentUnreachable: (origin) =>
+    `No se puede conectar con ${origin}. Abre esa URL en este navegador para comprobar la dirección y el certificado.`,
+  agentNeedsTls:
+    'Esta página usa HTTPS, así que el navegador bloquea un agente con una URL http://. Usa su URL https://.',
   devices: 'Dispositivos',
   thisDevice: 'este dispositivo',
   connected: 'Conectado',
@@ -104,7 +111,7 @@ export const lazyEs: LazyMessages = {
   },
   notifications: 'Notificaciones',
   enableNotifications: 'Activar las notificaciones en este dispositivo',
-  notificationSource: 'De tu agente: cuando una descarga se completa o falla.',
+  notificationSource: 'Del agente actual: cuando una descarga se completa o falla.',
   pushUnavailable:
     'Este navegador no dispone de servicio push. Las notificaciones solo aparecen mientras Skep está abierto.',
   notificationsEncrypted:
@@ -162,9 +169,6 @@ export const lazyEs: LazyMessages = {
   addLabel: 'Añadir',
   removeLabel: (label) => `Quitar la etiqueta ${label}`,
   save: 'Guardar',
-  relayProgress: (share) => `Descargando a través del relé: ${share}`,
-  tooLarge: (max) =>
-    `El relé admite archivos de hasta ${max}. Conéctate directamente al agente para guardar este archivo.`,
   removeAdopted: 'Incluir los archivos que Skep no descargó',
   filesKept: (n) => (n === 1 ? '1 archivo se quedó en su sitio' : `${n} archivos se quedaron en su sitio`),
   keptReasons: {

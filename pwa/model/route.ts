@@ -29,12 +29,9 @@ export function parseRoute(fragment: string): Route {
   return { screen: 'transfers' }
 }
 
-/**
- * Returns the pairing code from `#pair=CODE` or `#pair=CODE.KEY`, with any key suffix, or null if there is
- * none.
- */
+/** Returns the pairing code from `#pair=CODE`, or null if there is none. */
 export const pairingCodeIn = (fragment: string): string | null =>
-  /^#pair=([\w.-]+)$/.exec(fragment)?.[1] ?? null
+  /^#pair=([\w-]+)$/.exec(fragment)?.[1] ?? null
 
 export function routeToFragment(route: Route): string {
   if (route.screen === 'torrent') return `#/torrent/${route.infoHash}/${route.tab}`

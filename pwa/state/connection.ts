@@ -11,25 +11,6 @@ export type LinkHandlers = {
   readonly onStateChange: (state: LinkState) => void
 }
 
-/** The subset of WebSocket that is used here. */
-export type Socket = {
-  /** Either number changes while a long message is in transit. */
-  readonly bufferedAmount?: number
-  readonly recordsReceived?: number
-  readonly readyState: number
-  onmessage: ((message: { readonly data: unknown }) => void) | null
-  onclose: ((end: { readonly code: number; readonly reason: string }) => void) | null
-  send(text: string): void
-  close(): void
-}
-
-/** Connects to the agent that served the web UI. */
-export function connectToOwnAgent(token: string): Socket {
-  const url = new URL(CONTROL_PATH, location.href)
-  url.protocol = location.protocol === 'https:' ? 'wss:' : 'ws:'
-  return new WebSocket(url, [PROTOCOL, tokenSubprotocol(token)]) as Socket
-}
-
 /** Initial reconnect delay in milliseconds. It doubles after each failure. */
 const MIN_RETRY_MS = 500
 const MAX_RETRY_MS = 15_000
@@ -39,17 +20,18 @@ const IDLE_TIMEOUT_MS = 12_000
 const PING_ID = Number.MAX_SAFE_INTEGER
 
 export class AgentLink {
-  private readonly dial: () => Socket
+  private readonly dial: () => WebSocket
   private readonly handlers: LinkHandlers
-  private socket: Socket | null = null
+  private socket: WebSocket | null = null
   private timer = 0
   private retryMs = MIN_RETRY_MS
   private isPingPending = false
-  private lastProgress: number | undefined
+  private lastBufferedAmount: number | undefined
   private isEnded = false
 
-  constructor(dial: () => Socket, handlers: LinkHandlers) {
-    this.dial = dial
+  constructor(origin: string, token: string, handlers: LinkHandlers) {
+    this.dial = () =>
+      new WebSocket(`${origin.replace('http', 'ws')}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
     this.handlers = handlers
     addEventListener('online', this.checkNow)
     document.addEventListener('visibilitychange', this.checkNow)
@@ -104,19 +86,15 @@ export class AgentLink {
     this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
   }
 
-  private transferCounter(): number | undefined {
-    return this.socket?.recordsReceived ?? this.socket?.bufferedAmount
-  }
-
   private onIdle(): void {
     // A large .torrent file can take minutes, and a reconnect would start it over.
-    if (this.isPingPending && this.transferCounter() !== this.lastProgress) {
+    if (this.isPingPending && this.socket?.bufferedAmount !== this.lastBufferedAmount) {
       this.resetIdleTimer()
       return
     }
     if (!this.isPingPending && this.send({ id: PING_ID, command: 'settings' })) {
       this.isPingPending = true
-      this.lastProgress = this.transferCounter()
+      this.lastBufferedAmount = this.socket?.bufferedAmount
       this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
       return
     }

@@ -31,7 +31,6 @@ const QUERY_COMMANDS: readonly Command['command'][] = [
   'pair',
   'push-key',
   'push-test',
-  'read',
   'show',
 ]
 const pendingCommandsById = new Map<number, PendingCommand>()

@@ -1,59 +1,77 @@
-// Obtains a device token for this browser with a pairing code from the URL or from user input.
+// Pairs this browser with agents by exchanging a pairing code for a device token, and forgets them again.
 
-import {
-  PAIRING_PATH,
-  type PairingRefusal,
-  type PairingReply,
-  readPairingCode,
-} from '@skep/wire/agent/pairing.ts'
+import { PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
 import { deviceName } from '../model/device-name.ts'
-import type { PairedAgent } from '../storage/indexed-db.ts'
+import { read, readAll, remove } from '../storage/indexed-db.ts'
+import { lazyMessages } from './lazy-messages.ts'
+import {
+  agentOrigin,
+  connectToLastAgent,
+  currentPairedAgent,
+  linkState,
+  pair,
+  pairingError,
+} from './store.ts'
+import { showToast } from './toast.ts'
 
-/** The pairing result. `unreachable` means that the code was not delivered and can be tried again. */
-export type PairingResult = PairedAgent | { readonly refused: PairingRefusal | 'unreachable' }
+const REQUEST_TIMEOUT_MS = 15_000
 
-/**
- * Redeems a pairing code. `codeAndKey` is `CODE`, or `CODE.KEY` for an agent behind a relay. `known` lists
- * the agents already paired, so that pairing again keeps the same device. `isServedByTracker` is true if a
- * tracker serves this origin.
- */
-export async function redeemPairingCode(
-  codeAndKey: string,
-  known: readonly PairedAgent[],
-  isServedByTracker: boolean,
-): Promise<PairingResult> {
-  const [code = '', key] = codeAndKey.split('.')
-  const id = key ?? 'own'
-  const token = known.find((candidate) => candidate.id === id)?.token ?? null
-  const request = { code, token, name: deviceName(navigator.userAgent) }
+/** The code of the last pairing link. Some browsers deliver a launch URL twice. */
+export let lastLinkCode = ''
+
+/** Pairs with the agent that serves the web UI, with the code from the page's URL. */
+export async function pairFromLink(code: string): Promise<void> {
+  if (code === lastLinkCode) return
+  lastLinkCode = code
+  const error = await pairWithCode(location.origin, code)
+  if (error === null) return
+  if (linkState.value !== 'open') pairingError.value = error
+  // The user may have reopened an old pairing link and be paired already.
+  if (currentPairedAgent.value === null) await connectToLastAgent()
+}
+
+/** Pairs with the agent at `origin` and shows it. Resolves to an error message, or to null on success. */
+export async function pairWithCode(origin: string, code: string): Promise<string | null> {
+  const t = lazyMessages.value
+  const id = origin === location.origin ? 'own' : origin
+  // With its existing token, the browser stays the same device.
+  const token = (await read('agents', id))?.token ?? null
   try {
-    if (isServedByTracker || key !== undefined)
-      return await pairThroughRelay(request, key ?? null, ownAgentToken(known))
-    const response = await fetch(PAIRING_PATH, { method: 'POST', body: JSON.stringify(request) })
-    if (!response.ok) return { refused: 'unreachable' }
+    const response = await postPairingRequest(origin, { code, token, name: deviceName(navigator.userAgent) })
+    // The agent's errors are plain text. The error page of a proxy fails to parse below.
+    if (response.headers.get('content-type')?.startsWith('text/plain'))
+      return t.agentRejected(await response.text())
     const reply = (await response.json()) as PairingReply
-    return 'refused' in reply ? reply : { id, name: '', token: reply.token }
+    if ('refused' in reply) return t.pairingErrors[reply.refused]
+    await pair({ id, name: '', token: reply.token })
+    return null
   } catch {
-    return { refused: 'unreachable' }
+    if (id === 'own') return t.pairingErrors.unreachable
+    const isMixedContent = location.protocol === 'https:' && origin.startsWith('http:')
+    return isMixedContent ? t.agentNeedsTls : t.agentUnreachable(origin)
   }
 }
 
 /**
- * Returns this browser's token for the agent at this origin, which proxies to its cluster, or null if there
- * is none.
+ * Tells the user if the current agent no longer allows this origin. Browsers hide why a WebSocket handshake
+ * failed, so this sends an empty pairing request. Rejects if the agent is unreachable.
  */
-const ownAgentToken = (known: readonly PairedAgent[]): string | null =>
-  known.find(({ key }) => key === undefined)?.token ?? null
-
-async function pairThroughRelay(
-  request: { code: string },
-  key: string | null,
-  ownToken: string | null,
-): Promise<PairingResult> {
-  const code = readPairingCode(request.code)
-  if (code === null) return { refused: 'wrong' }
-  const { pairViaRelay } = await import('./relay-socket.ts')
-  const reply = await pairViaRelay(code, key, request, ownToken)
-  if ('refused' in reply) return reply
-  return { id: reply.key!, name: reply.agent ?? '', token: reply.token, key: reply.key! }
+export async function reportRejectedOrigin(): Promise<void> {
+  const response = await postPairingRequest(agentOrigin(), {})
+  if (response.status === 403) showToast({ text: lazyMessages.value.agentRejected(await response.text()) })
 }
+
+/** Deletes an agent's token, cached state and queued commands from this browser. */
+export async function forgetAgent(id: string): Promise<void> {
+  for (const { agent, command } of await readAll('outbox'))
+    if (agent === id) await remove('outbox', command.key!)
+  await remove('states', id)
+  await remove('agents', id)
+}
+
+const postPairingRequest = (origin: string, request: object): Promise<Response> =>
+  fetch(`${origin}${PAIRING_PATH}`, {
+    method: 'POST',
+    body: JSON.stringify(request),
+    signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
+  })

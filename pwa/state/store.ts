@@ -2,7 +2,6 @@
 
 import { batch, computed, type Signal, signal } from '@preact/signals'
 import type { AgentRow, Details, MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
-import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { pairingCodeIn, parseRoute, type Route } from '../model/route.ts'
 import {
   affectsOrder,
@@ -15,9 +14,8 @@ import {
 import { type TransferChanges, Transfers } from '../model/transfers.ts'
 import { type PairedAgent, read, readAll, remove, write } from '../storage/indexed-db.ts'
 import { viewState } from '../storage/view-state.ts'
-import { AgentLink, connectToOwnAgent, type LinkState, type Socket } from './connection.ts'
+import { AgentLink, type LinkState } from './connection.ts'
 import { commandProgress, handleReply, openOutbox, resendPendingCommands } from './outbox.ts'
-import type { PairingResult } from './pairing.ts'
 import { dataSaverEnabled } from './preferences.ts'
 
 /** Minimum interval between writes of the cached state, in milliseconds. */
@@ -28,9 +26,8 @@ const CACHE_INTERVAL_PER_TORRENT_MS = 10
 export const route = signal<Route>(parseRoute(location.hash))
 export const currentPairedAgent = signal<PairedAgent | null>(null)
 export const linkState = signal<LinkState>('connecting')
-export type PairingFailure = Extract<PairingResult, { refused: string }>['refused']
-/** The reason why this browser was rejected, or null. */
-export const rejectionReason = signal<PairingFailure | 'revoked' | null>(null)
+/** The message of the failed attempt to pair with the current agent, or null. */
+export const pairingError = signal<string | null>(null)
 /** Unix time in milliseconds of the cached state being shown, or null if the state is live. */
 export const staleSince = signal<number | null>(null)
 export const agent = signal<AgentRow | null>(null)
@@ -104,16 +101,13 @@ export const filterCounts = computed(() => {
 /** Returns a torrent's own signal, which updates without re-rendering the list. */
 export const rowOf = (infoHash: string): Signal<TorrentRow> | undefined => rowSignals.get(infoHash)
 
-/** True if a tracker serves the web UI, in which case agents are reached only through its relay. */
-export const isServedByTracker = location.pathname === AGENTS_PATH
-/** Returns the paired agents that can be used from this origin. */
-export const listPairedAgents = async (): Promise<PairedAgent[]> =>
-  // On a tracker's origin, the cluster UI stores its own token in the same place.
-  (await readAll('agents')).filter(({ key }) => !isServedByTracker || key !== undefined)
+/** Returns the origin of the agent with this ID, or of the current agent. */
+export const agentOrigin = (id = currentPairedAgent.value?.id ?? 'own'): string =>
+  id === 'own' ? location.origin : id
 
-/** Returns an agent's display name, falling back to the host name or a key prefix. */
-export const agentDisplayName = ({ name, key }: PairedAgent): string =>
-  name || (key === undefined ? location.hostname : key.slice(0, 6))
+/** Returns an agent's name, or its host and port if it has the default name. */
+export const agentDisplayName = ({ id, name }: PairedAgent): string =>
+  name && name !== 'agent' ? name : agentOrigin(id).replace(/.*\//, '')
 /** True if more than one agent is paired. */
 export const hasSeveralAgents = signal(false)
 
@@ -133,8 +127,11 @@ export async function startStore(): Promise<void> {
     await pair({ id: 'own', name: '', token })
     return
   }
-  const known = await listPairedAgents()
-  hasSeveralAgents.value = known.length > 1
+  await connectToLastAgent()
+}
+
+export async function connectToLastAgent(): Promise<void> {
+  const known = await readAll('agents')
   const last = await read('preferences', 'agent')
   const pairedAgent = known.find(({ id }) => id === last) ?? known[0]
   if (pairedAgent !== undefined) await connect(pairedAgent)
@@ -150,37 +147,17 @@ export async function switchAgent(id: string, address = '#/transfers'): Promise<
   location.reload()
 }
 
-/** The last code tried. Some browsers deliver a launch URL twice. */
-export const lastTriedPairingCode = signal('')
-
 /**
  * Starts pairing if the fragment has a code, and otherwise returns false. The outcome appears in `linkState`
- * and `rejectionReason`.
+ * and `pairingError`.
  */
 export function pairFromFragment(fragment: string): boolean {
   const code = pairingCodeIn(fragment)
   if (code === null) return false
   history.replaceState(null, '', '#/transfers')
   route.value = parseRoute('')
-  if (code !== lastTriedPairingCode.value) void pairWithCode(code)
+  void import('./pairing.ts').then(({ pairFromLink }) => pairFromLink(code))
   return true
-}
-
-/** Pairs with a code. Resolves to the reason for failure, or null on success. */
-export async function pairWithCode(code: string): Promise<PairingFailure | null> {
-  lastTriedPairingCode.value = code
-  const known = await listPairedAgents()
-  const { redeemPairingCode: trade } = await import('./pairing.ts')
-  const result = await trade(code, known, isServedByTracker)
-  if ('token' in result) {
-    await pair(result)
-    return null
-  }
-  if (linkState.value !== 'open') rejectionReason.value = result.refused
-  // The user may have reopened an old pairing URL and be paired already.
-  if (known.length === 0) linkState.value = 'refused'
-  else if (currentPairedAgent.value === null) await connect(known[0]!)
-  return result.refused
 }
 
 export async function pair(pairedAgent: PairedAgent): Promise<void> {
@@ -193,6 +170,7 @@ export async function pair(pairedAgent: PairedAgent): Promise<void> {
 
 async function connect(pairedAgent: PairedAgent): Promise<void> {
   agentLink?.end()
+  hasSeveralAgents.value = (await readAll('agents')).length > 1
   const last = await read('states', pairedAgent.id)
   if (last !== undefined && agent.value === null)
     batch(() => {
@@ -202,38 +180,29 @@ async function connect(pairedAgent: PairedAgent): Promise<void> {
   await openOutbox(pairedAgent.id, (command) => agentLink?.send(command) ?? false)
   // Screens may send commands from here on.
   currentPairedAgent.value = pairedAgent
-  agentLink = new AgentLink(await createSocketFactory(pairedAgent), { onMessage, onStateChange })
-}
-
-/** Returns a function that opens a socket to the agent. */
-export async function createSocketFactory({ key, token }: PairedAgent): Promise<() => Socket> {
-  if (key === undefined) return () => connectToOwnAgent(token)
-  const { connectViaRelay } = await import('./relay-socket.ts')
-  const ownToken =
-    (await listPairedAgents()).find((pairedAgent) => pairedAgent.key === undefined)?.token ?? null
-  return () => connectViaRelay(key, token, ownToken)
+  agentLink = new AgentLink(agentOrigin(), pairedAgent.token, { onMessage, onStateChange })
 }
 
 function onStateChange(state: LinkState): void {
   linkState.value = state
+  if (state === 'closed' && agentOrigin() !== location.origin)
+    import('./pairing.ts').then(({ reportRejectedOrigin }) => reportRejectedOrigin()).catch(() => {})
   if (state !== 'refused') return
   // Delete the cached state, so that a lost phone shows nothing after it is revoked.
-  rejectionReason.value ??= 'revoked'
   agent.value = null
   void remove('states', currentPairedAgent.value!.id)
 }
 
-/** Returns the `dataSaver` field only when needed, because older agents do not know it. */
-const dataSaverField = (): { dataSaver?: true } => (dataSaverEnabled.value ? { dataSaver: true } : {})
-
 function subscribe(): void {
-  agentLink?.send({ id: 0, command: 'subscribe', ...dataSaverField() })
+  agentLink?.send({ id: 0, command: 'subscribe', dataSaver: dataSaverEnabled.peek() })
 }
 
 function onMessage(message: MessageFromAgent): void {
   switch (message.kind) {
     case 'welcome':
-      rejectionReason.value = null
+      pairingError.value = null
+      currentPairedAgent.value = { ...currentPairedAgent.value!, name: message.agent.name }
+      void write('agents', currentPairedAgent.value.id, currentPairedAgent.value)
       subscribe()
       resendPendingCommands()
       watchCurrentTorrent()
@@ -306,7 +275,7 @@ function watchCurrentTorrent(): void {
   const at = route.value
   const torrent = at.screen === 'torrent' ? at.infoHash : null
   if (torrent !== torrentDetails.value?.infoHash) torrentDetails.value = null
-  agentLink?.send({ id: 0, command: 'watch', torrent, ...dataSaverField() })
+  agentLink?.send({ id: 0, command: 'watch', torrent, dataSaver: dataSaverEnabled.peek() })
 }
 route.subscribe(watchCurrentTorrent)
 dataSaverEnabled.subscribe(() => {

@@ -8,13 +8,11 @@ import { type DBSchema, type IDBPDatabase, openDB } from 'idb'
 
 /** An agent that this browser is paired with. */
 export type PairedAgent = {
-  /** An ID that is local to this browser. */
+  /** The agent's origin, or `own` for the agent that serves the web UI. */
   readonly id: string
   readonly name: string
   /** The secret token for its control port. */
   readonly token: string
-  /** Its public key, if it is reached through a cluster's relay. */
-  readonly key?: string
 }
 
 export type LastState = {

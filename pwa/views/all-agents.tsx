@@ -14,9 +14,9 @@ import { Transfers } from '../model/transfers.ts'
 import { AgentLink, type LinkState } from '../state/connection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { language } from '../state/preferences.ts'
-import { agentDisplayName, createSocketFactory, listPairedAgents, switchAgent } from '../state/store.ts'
+import { agentDisplayName, agentOrigin, switchAgent } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
-import { type PairedAgent, read } from '../storage/indexed-db.ts'
+import { type PairedAgent, read, readAll } from '../storage/indexed-db.ts'
 import '../styles/screens.css'
 
 const ROW_HEIGHT_REM = 5.25
@@ -48,7 +48,7 @@ async function connectAgent(paired: PairedAgent): Promise<AgentConnection> {
     known.state = state
     renderVersion.value++
   }
-  known.link = new AgentLink(await createSocketFactory(paired), { onMessage, onStateChange })
+  known.link = new AgentLink(agentOrigin(paired.id), paired.token, { onMessage, onStateChange })
   return known
 }
 
@@ -59,7 +59,7 @@ export function AllAgents() {
   const [search, setSearch] = useState('')
   useEffect(() => {
     let isUnmounted = false
-    const opening = listPairedAgents().then((paired) => Promise.all(paired.map(connectAgent)))
+    const opening = readAll('agents').then((paired) => Promise.all(paired.map(connectAgent)))
     void opening.then((opened) => isUnmounted || setAll(opened))
     return () => {
       isUnmounted = true

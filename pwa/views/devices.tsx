@@ -1,14 +1,13 @@
 // Settings section that lists the agent's paired devices, and pairs or revokes them.
 
 import type { DeviceRow, Devices as Listed, PairingOffer } from '@skep/wire/agent/control.ts'
-import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
-import { formatPairingCode, pairingUrl, relayedPairingUrl } from '@skep/wire/agent/pairing.ts'
+import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { QrCode } from '../components/qr-code.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import { language } from '../state/preferences.ts'
-import { agent, currentPairedAgent, isServedByTracker } from '../state/store.ts'
+import { agentOrigin } from '../state/store.ts'
 
 export function Devices() {
   const t = lazyMessages.value
@@ -72,25 +71,7 @@ function RevokeDeviceButton({ name, onDone }: { name: string; onDone: () => void
 
 /** Returns the origin for another device: the current one, unless it is loopback. */
 const originFor = ({ origins }: PairingOffer): string =>
-  /^(localhost|127\..*|\[::1\])$/.test(location.hostname) ? origins[0]! : location.origin
-
-const NO_PAIRING_URL = { origin: '', address: '', isThere: false }
-
-/** Returns the pairing URL for another device. `isThere` is true if other devices can reach it. */
-function pairingUrlOf(offer: PairingOffer): typeof NO_PAIRING_URL {
-  const { code, local, relay } = offer
-  const origin = originFor(offer)
-  const isDirectlyReachable = !(local && origin === offer.origins[0])
-  // A client connected through the relay cannot tell whether the agent is directly reachable.
-  if (relay === null || (isDirectlyReachable && currentPairedAgent.value?.key === undefined))
-    return { origin, address: pairingUrl(origin, code), isThere: isDirectlyReachable }
-  const cluster = isServedByTracker ? location.origin : relay.origin
-  return {
-    origin: `${cluster}${AGENTS_PATH}`,
-    address: relayedPairingUrl(cluster, code, relay.key),
-    isThere: true,
-  }
-}
+  /^(localhost|127\..*|\[::1\])$/.test(new URL(agentOrigin()).hostname) ? origins[0]! : agentOrigin()
 
 function PairDevice({ onDone }: { onDone: () => void }) {
   const t = lazyMessages.value
@@ -100,7 +81,7 @@ function PairDevice({ onDone }: { onDone: () => void }) {
     know((await send({ command: 'pair' })) as PairingOffer)
     dialog.current?.showModal()
   }
-  const { origin, address, isThere } = offer === null ? NO_PAIRING_URL : pairingUrlOf(offer)
+  const origin = offer === null ? '' : originFor(offer)
   return (
     <>
       <button type="button" onClick={() => void open().catch(showCommandError)}>
@@ -109,12 +90,12 @@ function PairDevice({ onDone }: { onDone: () => void }) {
       <dialog ref={dialog} aria-label={t.pairAnother} onClose={onDone}>
         <form method="dialog">
           <h2>{t.pairAnother}</h2>
-          {offer === null ? null : !isThere ? (
-            <p>{t.pairLocal(agent.value?.cluster ? '--agent-control-host' : '--control-host')}</p>
+          {offer === null ? null : offer.local && origin === offer.origins[0] ? (
+            <p>{t.pairLocal(offer.controlHostFlag)}</p>
           ) : (
             <>
               <p>{t.pairScan}</p>
-              <QrCode text={address} name={t.pairingQrCode} />
+              <QrCode text={pairingUrl(origin, offer.code)} name={t.pairingQrCode} />
               <p>{t.pairEnter}</p>
             </>
           )}

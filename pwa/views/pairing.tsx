@@ -1,9 +1,10 @@
 // The screen for pairing this browser with an agent, by code or token.
 
-import { readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { useState } from 'preact/hooks'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { lastTriedPairingCode, pair, pairWithCode, rejectionReason } from '../state/store.ts'
+import { lastLinkCode, pairWithCode } from '../state/pairing.ts'
+import { agentOrigin, currentPairedAgent, hasSeveralAgents, pair, pairingError } from '../state/store.ts'
+import { AgentList } from './agents.tsx'
 import '../styles/screens.css'
 
 /** Matches an access token, which is longer than any pairing code. */
@@ -12,18 +13,18 @@ const TOKEN_PATTERN = /^[\w-]{32,}$/
 export function Pairing() {
   const t = lazyMessages.value
   const [entered, setEntered] = useState(
-    rejectionReason.value === 'unreachable' ? lastTriedPairingCode.value : '',
+    pairingError.value === t.pairingErrors.unreachable ? lastLinkCode : '',
   )
-  const submit = (event: Event): void => {
+  const current = currentPairedAgent.value
+  const submit = async (event: Event): Promise<void> => {
     event.preventDefault()
     const text = entered.trim()
-    rejectionReason.value = null
-    if (TOKEN_PATTERN.test(text)) void pair({ id: 'own', name: '', token: text })
-    else if (readPairingCode(text) === null) rejectionReason.value = 'wrong'
-    else void pairWithCode(text)
+    pairingError.value = null
+    if (TOKEN_PATTERN.test(text)) await pair({ id: current?.id ?? 'own', name: '', token: text })
+    else pairingError.value = await pairWithCode(agentOrigin(), text)
   }
   return (
-    <form class="add" aria-labelledby="title" onSubmit={submit}>
+    <form class="add" aria-labelledby="title" onSubmit={(event) => void submit(event)}>
       <h1 id="title">{t.pairTitle}</h1>
       <p>{t.pairText}</p>
       <label>
@@ -40,11 +41,12 @@ export function Pairing() {
         />
       </label>
       <p id="problem" class="problem" role="alert">
-        {rejectionReason.value === null ? '' : t.pairingErrors[rejectionReason.value]}
+        {pairingError.value ?? (current && t.pairingErrors.revoked)}
       </p>
       <button type="submit" class="primary">
         {t.connect}
       </button>
+      {hasSeveralAgents.value && <AgentList />}
     </form>
   )
 }

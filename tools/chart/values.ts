@@ -25,6 +25,8 @@ const CONSTRAINTS: Readonly<Record<string, Schema>> = {
   'agents.storage.retention': { enum: ['Retain', 'Delete'] },
   'agents.service.type': { enum: ['ClusterIP', 'NodePort', 'LoadBalancer'] },
   'agents.service.ipFamilyPolicy': { enum: ['', 'SingleStack', 'PreferDualStack', 'RequireDualStack'] },
+  'agents.webUi.service.type': { enum: ['ClusterIP', 'NodePort', 'LoadBalancer'] },
+  'agents.webUi.service.firstNodePort': { minimum: 0, maximum: 65_535 },
   'tests.timeoutSeconds': { minimum: 1, maximum: 600 },
   'tests.k6.scenario': { enum: ['steady', 'flash-crowd', 'churn', 'life', 'scrape-storm', 'abuse'] },
   'tests.k6.seconds': { minimum: 1, maximum: 86_400 },
@@ -36,6 +38,7 @@ const OBJECT_LIST_KEYS = [
   'gateway.parentRefs',
   'networkPolicy.metricsFrom',
   'networkPolicy.clientsFrom',
+  'networkPolicy.webUiFrom',
 ]
 /** Matches the names of string maps. Other free-form objects accept any values. */
 const STRING_MAP_KEY_PATTERN = /(labels|annotations|Labels|Annotations|nodeSelector)$/

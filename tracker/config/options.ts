@@ -329,14 +329,6 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     default: 10_000,
     description: 'Maximum number of open HTTP connections. One IP address may use up to a quarter of them.',
   },
-  relayAgents: {
-    flag: 'relay-agents',
-    group: 'http',
-    type: choiceOption('nobody', 'passkey', 'anyone'),
-    default: 'passkey',
-    description:
-      'Which agents may use this replica as a relay for remote control (experimental; skep agent --relay): nobody, those with a passkey or client key, or anyone.',
-  },
   tlsCertFile: {
     flag: 'tls-cert',
     group: 'tls',

@@ -76,7 +76,6 @@ export type TrackerConfig = {
   readonly trustedProxies: readonly string[]
   readonly fullScrape: boolean
   readonly maxHttpConnections: number
-  readonly relayAgents: 'nobody' | 'passkey' | 'anyone'
   readonly tls: 'required' | 'optional' | 'off'
   readonly tlsCertFile: string | null
   readonly tlsKeyFile: string | null

@@ -9,10 +9,6 @@ export const PROTOCOL = 'skep.control.v1'
 /** Path of the control WebSocket. */
 export const CONTROL_PATH = '/control'
 export const CONTROL_PORT = 5550
-/** Path of the relay WebSocket on a tracker's HTTP port (agent-relay.ts). */
-export const RELAY_PATH = '/relay'
-/** Path at which a tracker serves the web UI for relayed agents. */
-export const AGENTS_PATH = '/agents'
 /** Encodes a token as a subprotocol, because browsers cannot set other headers on a WebSocket. */
 export const tokenSubprotocol = (token: string): string => `skep.token.${token}`
 

@@ -333,17 +333,6 @@ export const Command = v.variant('command', [
     torrent: infoHashSchema,
     file: nonNegativeIntegerSchema,
   }),
-  /**
-   * Reads a chunk of a file at an offset, waiting until it is downloaded. Clients behind the relay use this
-   * because they cannot reach media URLs. The result has the bytes in base64.
-   */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('read'),
-    torrent: infoHashSchema,
-    file: nonNegativeIntegerSchema,
-    from: nonNegativeIntegerSchema,
-  }),
   /** Issues a pairing code for a new device. Result: `PairingOffer`. */
   v.strictObject({ ...commonFields, command: v.literal('pair') }),
   /** Result: `Devices`. */
@@ -713,11 +702,6 @@ export type PublishResult = SharedTorrent & { readonly infoHash: string }
 export type ExportResult = SharedTorrent & { readonly name: string }
 /** `path` can be fetched from the control port without a token until `expiresAt` (Unix milliseconds). */
 export type Media = { readonly path: string; readonly type: string; readonly expiresAt: number }
-/**
- * A chunk of a file. `bytes` is base64 and is empty at the end of the file. `sizeBytes` is the size of the
- * whole file.
- */
-export type FileChunk = { readonly bytes: string; readonly sizeBytes: number; readonly type: string }
 export type Folder = {
   readonly path: string
   readonly entries: readonly { readonly name: string; readonly folder: boolean; readonly sizeBytes: number }[]
@@ -743,7 +727,6 @@ export type RevokeResult = { readonly revoked: readonly string[] }
  * - `origins`: the web UI's origins, such as `http://192.0.2.1:5550`, with the most likely to be reachable
  *   first.
  * - `local`: true if they are reachable only from the agent's machine.
- * - `relay`: the relay's origin and the agent's public key, or null without a relay.
  * - `controlHostFlag`: the flag that sets the listen address in the command that started the agent.
  */
 export type PairingOffer = {
@@ -751,8 +734,7 @@ export type PairingOffer = {
   readonly expiresAt: number
   readonly origins: readonly string[]
   readonly local: boolean
-  readonly controlHostFlag?: string
-  readonly relay: { readonly origin: string; readonly key: string } | null
+  readonly controlHostFlag: string
 }
 
 /** The agent's VAPID public key in base64url (RFC 8292). */
@@ -776,7 +758,6 @@ export type Results = {
   list: ListResult
   show: Details
   media: Media
-  read: FileChunk
   browse: Folder
   pair: PairingOffer
   devices: Devices

@@ -2,8 +2,6 @@
 // POSTing a `PairingRequest` as JSON. The code is typed in or arrives in the URL fragment, which is never
 // sent to a server. This module also runs in browsers.
 
-import { AGENTS_PATH } from './control-socket.ts'
-
 export const PAIRING_PATH = '/pair'
 export const PAIRING_CODE_LENGTH = 8
 const MAX_NAME_LENGTH = 64
@@ -50,10 +48,6 @@ export const formatPairingCode = (code: string): string => `${code.slice(0, 4)}-
 
 /** Returns the pairing URL for an origin such as `http://192.0.2.1:5550`. */
 export const pairingUrl = (origin: string, code: string): string => `${origin}/#pair=${code}`
-
-/** Returns the pairing URL through a relay. `key` is the agent's public key (agent-relay.ts). */
-export const relayedPairingUrl = (origin: string, code: string, key: string): string =>
-  `${origin}${AGENTS_PATH}#pair=${code}.${key}`
 
 /** Parses a pairing request. Returns null if it is invalid, and never throws. */
 export function readPairingRequest(text: string): PairingRequest | null {

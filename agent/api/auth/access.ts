@@ -27,29 +27,38 @@ export class AccessControl {
   private readonly localUserToken: string
   private readonly pairedDevices: DeviceRegistry
   private readonly allowedHostNames: readonly string[]
+  private readonly allowedOrigins: readonly string[]
   /**
    * The HMAC key that signs media URLs. It is generated per process, so the URLs become invalid on restart.
    */
   private readonly mediaUrlSigningKey = randomBytes(32)
 
-  /** `names` lists the lowercase host names to accept in addition to IP addresses and `localhost`. */
-  constructor(token: string, names: readonly string[], devices: DeviceRegistry) {
+  /**
+   * `names` lists the lowercase host names to accept in addition to IP addresses and `localhost`. `origins`
+   * lists the other web UIs that may call this agent.
+   */
+  constructor(token: string, names: readonly string[], origins: readonly string[], devices: DeviceRegistry) {
     this.localUserToken = token
     this.pairedDevices = devices
     this.allowedHostNames = names
+    this.allowedOrigins = origins.map((url) => new URL(url).origin)
   }
 
   /**
    * Checks the `Host` and `Origin` headers. Returns the reason for rejecting the request, or null if it is
    * allowed. An unknown host name indicates DNS rebinding, which is not possible with an IP address.
-   * `Origin`, if present, must match `Host`.
+   * `Origin`, if present, must match `Host` or be allowed.
    */
   findOriginViolation(host: string | undefined, origin: string | undefined): string | null {
     const hostUrl = URL.parse(`http://${host ?? ''}`)
     if (hostUrl === null || !this.isAllowedHost(hostUrl.hostname))
       return `host name "${host ?? ''}" is not allowed: use an IP address or localhost, or add the name to ${agentOptionName('control-names')}`
-    if (origin !== undefined && URL.parse(origin)?.host !== hostUrl.host)
-      return `cross-origin requests from ${origin} are not allowed`
+    if (
+      origin !== undefined &&
+      URL.parse(origin)?.host !== hostUrl.host &&
+      !this.allowedOrigins.includes(origin)
+    )
+      return `cross-origin requests from ${origin} are not allowed: add that origin to ${agentOptionName('control-origins')}`
     return null
   }
 
@@ -62,13 +71,13 @@ export class AccessControl {
   }
 
   /**
-   * Authenticates a WebSocket by its `Sec-WebSocket-Protocol` header, which must list `expectedProtocol`
+   * Authenticates a WebSocket by its `Sec-WebSocket-Protocol` header, which must list `PROTOCOL`
    * followed by the token. Returns null if the header is malformed or the token is unknown.
    */
-  authenticateWebSocket(protocols: string | undefined, expectedProtocol = PROTOCOL): Principal | null {
+  authenticateWebSocket(protocols: string | undefined): Principal | null {
     const [first, second = '', ...more] = (protocols ?? '').split(',').map((one) => one.trim())
     const prefix = tokenSubprotocol('')
-    if (first !== expectedProtocol || more.length > 0 || !second.startsWith(prefix)) return null
+    if (first !== PROTOCOL || more.length > 0 || !second.startsWith(prefix)) return null
     return this.findPrincipalByToken(second.slice(prefix.length))
   }
 

@@ -5,9 +5,9 @@
 import { randomBytes } from 'node:crypto'
 import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import type { DeviceRow } from '@skep/wire/agent/control.ts'
-import type { PairingRefusal, PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
+import type { PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CommandError } from './command-error.ts'
-import { type PairingClient, PairingCodeState } from './pairing.ts'
+import { PairingCodeState } from './pairing.ts'
 import { hashSecret } from './secrets.ts'
 
 const MAX_DEVICES = 100
@@ -98,24 +98,12 @@ export class DeviceRegistry {
     return { code, expiresAt }
   }
 
-  /** Counts an attempt by `client` and returns the pairing code, or the reason why it may not try. */
-  beginPairingHandshake(
-    client: PairingClient,
-    nowMs: number,
-  ): { readonly code: string } | { readonly refused: PairingRefusal } {
-    return this.pairingCodeState.beginHandshake(client, nowMs)
-  }
-
   /**
-   * Redeems a pairing code and registers the device. `client` is null if `beginPairingHandshake` has counted
-   * the attempt. Rejects with a command error if the device limit is reached or saving fails.
+   * Redeems a pairing code and registers the device. `network` is a key for the client's IPv4 address or IPv6
+   * /64. Rejects with a command error if the device limit is reached or saving fails.
    */
-  async pair(
-    { code, name, token }: PairingRequest,
-    client: PairingClient | null,
-    nowMs: number,
-  ): Promise<PairingReply> {
-    const redeemed = this.pairingCodeState.redeemCode(code, client, nowMs)
+  async pair({ code, name, token }: PairingRequest, network: string, nowMs: number): Promise<PairingReply> {
+    const redeemed = this.pairingCodeState.redeemCode(code, network, nowMs)
     if (typeof redeemed === 'string') return { refused: redeemed }
     const known = token === null ? null : this.findByToken(token)
     if (known !== null) return { token: token!, name: known.deviceName }

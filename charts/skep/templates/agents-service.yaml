@@ -1,14 +1,15 @@
-{{- /* One Service per agent, because a peer must reach the agent that has the torrent. */ -}}
-{{- $service := .Values.agents.service | default dict }}
-{{- if $service.enabled }}
-{{- range $ordinal := until (int .Values.agents.replicas) }}
+{{- /* One Service per agent and port, because a peer or a browser must reach a particular agent. */ -}}
+{{- range $port, $service := dict "peers" .Values.agents.service "control" (.Values.agents.webUi).service }}
+{{- $isWebUi := eq $port "control" }}
+{{- if ($service).enabled }}
+{{- range $ordinal := until (int $.Values.agents.replicas) }}
 {{- $pod := printf "%s-%d" (include "skep.agents" $) $ordinal }}
-{{- $type := $service.type | default "LoadBalancer" }}
+{{- $type := $service.type | default (ternary "ClusterIP" "LoadBalancer" $isWebUi) }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $pod }}
+  name: {{ $pod }}{{ if $isWebUi }}-web{{ end }}
   namespace: {{ $.Release.Namespace }}
   labels:
     {{- merge (include "skep.agentMeta" $ | fromYaml).labels ($service.labels | default dict) | toYaml | nindent 4 }}
@@ -30,8 +31,12 @@ spec:
     {{- include "skep.agentSelector" $ | nindent 4 }}
     statefulset.kubernetes.io/pod-name: {{ $pod }}
   ports:
-    - name: peers
-      port: 6881
-      targetPort: peers
+    - name: {{ $port }}
+      port: {{ ternary 5550 6881 $isWebUi }}
+      targetPort: {{ $port }}
+      {{- if and $service.firstNodePort (ne $type "ClusterIP") }}
+      nodePort: {{ add $service.firstNodePort $ordinal }}
+      {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}

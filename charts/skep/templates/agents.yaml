@@ -19,8 +19,8 @@ labels:
 {{- if and $perNode (gt (int .replicas) 0) }}
 {{- fail "agents.replicas does not apply to agents.mode=DaemonSet, which runs one agent per node: set agents.replicas to 0" }}
 {{- end }}
-{{- if and $perNode (.service).enabled }}
-{{- fail "agents.service needs agents.mode=StatefulSet, because it creates one Service per numbered agent" }}
+{{- if and $perNode (or (.service).enabled ((.webUi).service).enabled) }}
+{{- fail "agents.webUi.service or agents.service needs agents.mode=StatefulSet, because it creates one Service per numbered agent" }}
 {{- end }}
 {{- if and $perNode (not (hasKey $security "runAsUser")) }}
 {{- fail "agents.mode=DaemonSet needs podSecurityContext.runAsUser, because that user must own agents.hostPath" }}
@@ -50,7 +50,7 @@ spec:
 ---
 {{- end }}
 # Agents reach the trackers through their Service and find each other only through the trackers. The control port is for the
-# operator. Run agent commands inside the pod, where they find the agent and its token automatically.
+# operator and the web UI. Run agent commands inside the pod, where they find the agent and its token automatically.
 apiVersion: apps/v1
 kind: {{ if $perNode }}DaemonSet{{ else }}StatefulSet{{ end }}
 metadata:
@@ -139,9 +139,6 @@ spec:
             {{- if .clientKeySecret }}
             - --client-key-file=/etc/skep-client-key/client.key
             {{- end }}
-            {{- with include "skep.relay" $ }}
-            - --relay={{ . }}
-            {{- end }}
             # Use only the trackers: the DHT is public, and pods have no local network for LSD.
             - --dht=off
             - --lsd=off
@@ -161,6 +158,12 @@ spec:
             {{- end }}
             - "--control-host=::"
             - --control-port=5550
+            {{- with (.webUi).origins }}
+            - {{ printf "--control-origins=%s" (join "," .) | quote }}
+            {{- end }}
+            {{- with (.webUi).hostNames }}
+            - {{ printf "--control-names=%s" (join "," .) | quote }}
+            {{- end }}
             - --control-token-file=/etc/skep-token/token
             - --health-port=8170
             - --log-format=json
@@ -283,8 +286,8 @@ spec:
   {{- end }}
 {{- if $.Values.networkPolicy.enabled }}
 ---
-# Peers may connect from anywhere; an agent itself restricts the peers of datasets. Only the operator reaches the control port.
-# /metrics is restricted like the operator's metrics.
+# Peers may connect from anywhere; an agent itself restricts the peers of datasets. Only the operator reaches the control port,
+# unless the web UI has a Service. /metrics is restricted like the operator's metrics.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -311,6 +314,15 @@ spec:
           podSelector:
             matchLabels:
               app.kubernetes.io/name: skep-operator
+    {{- if ((.webUi).service).enabled }}
+    - ports:
+        - protocol: TCP
+          port: control
+      {{- with $.Values.networkPolicy.webUiFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
     - ports:
         - protocol: TCP
           port: health

@@ -44,7 +44,7 @@ export function pairingTargets(): FuzzTarget[] {
       const { code: right } = pairing.issueCode(null, 0)
       const text = mutateText(random, random.below(2) === 0 ? right : formatPairingCode(right), 40)
       keep(text)
-      const paired = typeof pairing.redeemCode(text, { route: 'direct', network: '' }, 0) !== 'string'
+      const paired = typeof pairing.redeemCode(text, '', 0) !== 'string'
       if (paired !== (readPairingCode(text) === right))
         throw new Error(
           `a guess at the pairing code ${right} was wrongly ${paired ? 'accepted' : 'rejected'}`,

@@ -1,10 +1,11 @@
-// Scenario for agents in the cluster. One agent publishes a file from its volume, and another downloads it by
+// Scenarios for agents in the cluster. One agent publishes a file from its volume, and another downloads it by
 // info hash alone. The first agent must still seed after its pod is replaced. Both agents find the tracker
-// through its Service.
+// through its Service. A browser pairs with both agents.
 
 import type { TrackerRow } from '@skep/wire/agent/control.ts'
 import { runCtl } from './certificates.ts'
 import {
+  getPodNode,
   NAMESPACE,
   RELEASE_NAME,
   type Scenario,
@@ -14,7 +15,7 @@ import {
 } from './context.ts'
 import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
 import { runHelm } from './upgrade.ts'
-import { readPageInBrowser } from './web-ui.ts'
+import { runInBrowser } from './web-ui.ts'
 
 const AGENT_PODS = [`${RELEASE_NAME}-agents-0`, `${RELEASE_NAME}-agents-1`] as const
 /** Path of the file in each pod. */
@@ -136,14 +137,61 @@ export const agentsScenario: Scenario = {
     if (context.target.lab === undefined) return
     await enableTlsAndSigning(context, infoHash)
     context.print('  the same agents announce over HTTPS and sign with a client key')
-    const { code } = await runAgentCommand<{ code: string }>(context, second, 'pair')
-    context.print(
-      `  a browser that is paired through the cluster sees ${await readPageInBrowser(context, '/agents', 'Code', code, 'film')}`,
-    )
   },
   async end(context) {
     await setAgentReplicas(context, 0)
     await context.target.api.remove('secrets', NAMESPACE, KEY_SECRET_NAME)
     await waitUntilHealthy(context, 3, 240)
+  },
+}
+
+const FIRST_WEB_UI_PORT = 30_550
+/** The value of the `create` scenario. Changing it would restart the replicas. */
+const INSTALLED_VALUES = { 'cluster.tls.mode': 'optional' }
+
+export const pairingScenario: Scenario = {
+  name: 'pairing',
+  what: 'one web UI pairs with two agents through their Services, and lists the torrents of both',
+  inDefaultTier: true,
+  needsTestCluster: true,
+  minutes: 5,
+  async run(context) {
+    const originAt = (node: string, ordinal: number): string =>
+      `http://${context.target.lab!.nodeAddress(node)}:${FIRST_WEB_UI_PORT + ordinal}`
+    const nodes = await context.target.api.list('nodes', '')
+    await setAgentReplicas(context, AGENT_PODS.length, {
+      ...INSTALLED_VALUES,
+      'agents.webUi.service.enabled': 'true',
+      'agents.webUi.service.type': 'NodePort',
+      'agents.webUi.service.firstNodePort': String(FIRST_WEB_UI_PORT),
+      'agents.webUi.origins': `{${nodes.map(({ metadata }) => originAt(metadata.name, 0))}}`,
+    })
+    await waitForAgentsReady(context)
+    const [firstLink, secondLink] = await Promise.all(
+      AGENT_PODS.map(async (pod, ordinal) => {
+        await execNode(context, pod, '-e', `fs.writeFileSync('/data/publish/${pod}.txt', 'text')`)
+        await waitUntilSeeding(context, pod)
+        const origin = originAt(await getPodNode(context, pod), ordinal)
+        return (await runAgentCommand<{ address: string }>(context, pod, 'pair', '--url', origin)).address
+      }),
+    )
+    const { origin } = new URL(firstLink!)
+    const form = { label: 'Agent URL', value: secondLink!, button: 'Pair agent' }
+    await runInBrowser(context, [
+      { url: firstLink!, wanted: `${AGENT_PODS[0]}.txt` },
+      { url: `${origin}/#/settings`, form, wanted: `${AGENT_PODS[1]}.txt` },
+      ...AGENT_PODS.map((pod) => ({ url: `${origin}/#/agents`, wanted: `${pod}.txt` })),
+    ])
+  },
+  async end(context) {
+    await setAgentReplicas(context, 0, INSTALLED_VALUES)
+    await waitFor("the agents' volumes are deleted", 120, async () => {
+      const claims = await context.target.api.list(
+        'persistentvolumeclaims',
+        NAMESPACE,
+        'app.kubernetes.io/name=skep-agent',
+      )
+      return claims.length === 0 ? undefined : `${claims.length} remain`
+    })
   },
 }

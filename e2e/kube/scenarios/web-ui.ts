@@ -3,6 +3,7 @@
 
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import { findChromium, installNpmPackages } from '../../services/install.ts'
+import type { BrowserStep } from '../clients/browser.ts'
 import { runCtl } from './certificates.ts'
 import { getLeaderPod, getPodNode, type Scenario, type ScenarioContext, scaledTimeout } from './context.ts'
 import { HTTP_PORT } from './lifecycle.ts'
@@ -10,23 +11,16 @@ import { HTTP_PORT } from './lifecycle.ts'
 const BROWSER_SCRIPT = new URL('../clients/browser.ts', import.meta.url).pathname
 const BROWSER_TIMEOUT_MS = 60_000
 
-/** Opens `path`, enters `secret` in the field labeled `label`, and returns the text that matches `wanted`. */
-export async function readPageInBrowser(
-  context: ScenarioContext,
-  path: string,
-  label: string,
-  secret: string,
-  wanted: string,
-): Promise<string> {
+/** Performs the steps in one browser tab, and prints the texts that they waited for. */
+export async function runInBrowser(context: ScenarioContext, steps: readonly BrowserStep[]): Promise<void> {
   // External hosts can reach only the cluster, so install the browser and its packages from here first.
   findChromium()
   await installNpmPackages()
-  const { outside, env, nodeAddress } = context.target.lab!
-  const url = `https://${nodeAddress(await getPodNode(context, await getLeaderPod(context)))}:${HTTP_PORT}${path}`
-  const command = [...outside, process.execPath, BROWSER_SCRIPT, url, label, secret, wanted]
+  const { outside, env } = context.target.lab!
+  const command = [...outside, process.execPath, BROWSER_SCRIPT, JSON.stringify(steps)]
   const { code, out, err } = await runProgram(command, { env, timeoutMs: scaledTimeout(BROWSER_TIMEOUT_MS) })
-  if (code !== 0) throw new Error(`${url} does not show ${wanted}: ${err.trim().slice(0, 600)}`)
-  return out
+  if (code !== 0) throw new Error(`a step in the browser failed: ${err.trim().slice(0, 600)}`)
+  context.print(`  the web UI shows: ${out.trim().replaceAll('\n', '; ')}`)
 }
 
 export const webUiScenario: Scenario = {
@@ -38,8 +32,10 @@ export const webUiScenario: Scenario = {
   async run(context) {
     const name = `e2e-${context.random.below(1 << 30)}`
     const { token } = await runCtl<{ token: string }>(context, 'token', 'add', name, '--role', 'reader')
-    context.print(
-      `  the web UI shows: ${await readPageInBrowser(context, '/app', 'Token', token, 'leads 3 replicas')}`,
-    )
+    const host = context.target.lab!.nodeAddress(await getPodNode(context, await getLeaderPod(context)))
+    const form = { label: 'Token', value: token, button: 'Connect' }
+    await runInBrowser(context, [
+      { url: `https://${host}:${HTTP_PORT}/app`, form, wanted: 'leads 3 replicas' },
+    ])
   },
 }

@@ -1,1 +1,1 @@
-import{ft as e}from"./page.js";var t=`/pair`,n=`0123456789ABCDEFGHJKMNPQRSTVWXYZ`;function r(e){let t=e.toUpperCase().replaceAll(/[\s-]/g,``).replaceAll(`O`,`0`).replaceAll(/[IL]/g,`1`);return t.length===8&&[...t].every(e=>n.includes(e))?t:null}var i=e=>`${e.slice(0,4)}-${e.slice(4)}`,a=(e,t)=>`${e}/#pair=${t}`,o=(t,n,r)=>`${t}${e}#pair=${n}.${r}`;export{o as a,r as i,i as n,a as r,t};
+var e=`/pair`,t=e=>`${e.slice(0,4)}-${e.slice(4)}`,n=(e,t)=>`${e}/#pair=${t}`;export{t as n,n as r,e as t};

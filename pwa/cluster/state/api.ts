@@ -3,7 +3,7 @@
 
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import type { ClusterEvent } from '../../model/elections.ts'
-import { currentPairedAgent } from '../../state/store.ts'
+import { agentOrigin, currentPairedAgent } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
 import { clusterMessages } from './language.ts'
 
@@ -32,7 +32,7 @@ async function postRequest(
   member: string,
   signal: AbortSignal = AbortSignal.timeout(CALL_TIMEOUT_MS),
 ): Promise<Response> {
-  const response = await fetch(path, {
+  const response = await fetch(`${agentOrigin()}${path}`, {
     method: 'POST',
     headers: {
       authorization: `Bearer ${currentPairedAgent.value?.token ?? ''}`,

@@ -266,7 +266,7 @@ const webSocketTransport =
       requestTimeoutMs: 3000,
       maxAwaitingLeader: 9,
     }
-    const web = await startWebFrontEnd({ ...parts, relayAgents: 'nobody' })
+    const web = await startWebFrontEnd(parts)
     const http = {
       trustedProxies: ['127.0.0.1'],
       webSockets: web.upgrade,

@@ -2,7 +2,6 @@
 // in the path as `/t/PASSKEY/announce`, or as `/PASSKEY/announce` or `/announce/PASSKEY` as on other private
 // trackers. It is equivalent to the query parameters `t` and `passkey`, and is converted to the former.
 
-import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
 import { PASSKEY_SYNTAX } from '../../swarm/credentials/passkey-hash.ts'
 
 /** A matched tracker route. `passkey` is the passkey in the path, or null if there is none. */
@@ -16,16 +15,6 @@ export function matchTrackerRoute(path: string): TrackerRoute | null {
 const TRACKER_ROUTE = new RegExp(
   `^(?:/t/([^/]*)|/(${PASSKEY_SYNTAX}))?/(announce|scrape)(?:\\.php)?(?:/(${PASSKEY_SYNTAX}))?$`,
 )
-
-/**
- * Matches the agent relay path (wire/agent/agent-relay.ts), optionally prefixed by `/t/PASSKEY`. Returns null
- * for any other path.
- */
-export function matchAgentRelayRoute(path: string): { readonly passkey: string | null } | null {
-  const found = AGENT_RELAY_ROUTE.exec(path)
-  return found === null ? null : { passkey: found[2] ?? null }
-}
-const AGENT_RELAY_ROUTE = new RegExp(`^(/t/([^/]*))?${RELAY_PATH}$`)
 
 /** Appends the passkey from the path to the query. It overrides a passkey in the query. */
 export const appendPasskeyToQuery = (query: string, passkey: string | null): string =>

@@ -5,7 +5,7 @@ import type { Socket } from 'node:net'
 import type { ClientAddress } from './common/address.ts'
 import type { RequestHead } from './common/messages.ts'
 import type { AddressQuota, Schedulable } from './common/scheduling.ts'
-import { matchAgentRelayRoute, matchTrackerRoute } from './routes.ts'
+import { matchTrackerRoute } from './routes.ts'
 
 /**
  * Lets a WebSocket use the work budget that its client address has per event loop iteration.
@@ -27,17 +27,15 @@ export type WebSocketHandler = (
   share: WebSocketWorkBudget,
 ) => void
 
-/**
- * True for a WebSocket upgrade (RFC 6455, section 4.2.1) on `/`, the announce path or an agent relay path.
- */
+/** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on `/` or the announce path. */
 export const isWebSocketUpgrade = ({ path, headerFields }: RequestHead): boolean =>
-  (path === '/' || matchTrackerRoute(path)?.name === 'announce' || matchAgentRelayRoute(path) !== null) &&
+  (path === '/' || matchTrackerRoute(path)?.name === 'announce') &&
   headerFields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
 
 /** Returns the passkey from the path or query of a WebSocket URL, or null if there is none. */
 export function webSocketPasskey({ path, query }: RequestHead): string | null {
   const parameters = new URLSearchParams(query)
-  const route = matchTrackerRoute(path) ?? matchAgentRelayRoute(path)
+  const route = matchTrackerRoute(path)
   return route?.passkey ?? parameters.get('t') ?? parameters.get('passkey')
 }
 

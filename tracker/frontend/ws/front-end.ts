@@ -1,10 +1,8 @@
-// The WebSocket front end. It connects the WebTorrent tracker and the agent relay to their sockets, to the
-// replica thread, and to timers. It does not listen itself: the HTTP front end owns the
-// port and hands over upgraded connections.
+// The WebSocket front end. It connects the WebTorrent tracker to its sockets, to the replica thread, and to
+// timers. It does not listen itself: the HTTP front end owns the port and hands over upgraded connections.
 
 import type { Duplex } from 'node:stream'
 import type { MessagePort } from 'node:worker_threads'
-import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
 import { MAX_WEB_MESSAGE_BYTES } from '@skep/wire/tracker/web-tracker.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
@@ -16,9 +14,6 @@ import { PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import { createWebCounts } from './connection/counters.ts'
 import { PeerRegistry } from './connection/peer-registry.ts'
 import { type AddressWorkBudget, type Handshake, WebSockets } from './connection/server.ts'
-import { AgentAdmission, type AgentRelayPolicy } from './relay/admission.ts'
-import { isAgentRelayMessage } from './relay/forwarding.ts'
-import { AgentSockets } from './relay/sockets.ts'
 import { ShardProxy } from './shard-proxy.ts'
 import { WebTracker } from './tracker.ts'
 
@@ -40,8 +35,6 @@ export type WebOptions = {
   readonly requestTimeoutMs: number
   /** Maximum number of messages that wait for a leader. */
   readonly maxAwaitingLeader: number
-  /** Which agents may connect to this replica for relaying. */
-  readonly relayAgents: AgentRelayPolicy
   /**
    * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
    */
@@ -78,8 +71,6 @@ class FrontEnd implements WebFrontEnd {
   private readonly replicaStatus: SharedReplicaState
   private readonly tracker: WebTracker
   private readonly sockets: WebSockets
-  private readonly agentAdmission: AgentAdmission
-  private readonly agentSockets: AgentSockets
   private readonly replicaRelayPort: MessagePort
   private readonly requestTimeoutMs: number
   private readonly sweeper: PeriodicClientSweeper
@@ -100,12 +91,7 @@ class FrontEnd implements WebFrontEnd {
       shardProxy: options.shards && this.createShardProxy(options.shards),
       replicaStatus: this.replicaStatus,
       store: new Store(options.store),
-      // Do not forward a WebTorrent message that other replicas would mistake for an agent relay message. A
-      // client could forge one by announcing the relay prefix as its info_hash.
-      sendToReplica: (to, body) => {
-        if (!isAgentRelayMessage(body))
-          replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage)
-      },
+      sendToReplica: (to, body) => replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage),
       floodChangesPerSecond: (options.floodThreshold ?? 0) * WS_SHARE_OF_FLOOD_THRESHOLD,
       randomSeed: (Math.random() * 2 ** 31) | 1,
     })
@@ -119,22 +105,8 @@ class FrontEnd implements WebFrontEnd {
       },
       onClientClosed: (client) => this.tracker.onClientClosed(client),
     })
-    this.agentAdmission = new AgentAdmission(new Store(options.store), options.relayAgents)
-    this.agentSockets = new AgentSockets({
-      counts,
-      now: monotonicMs,
-      shards: options.shards && { routes: options.shards.queue.routes, channels: options.shards.channels },
-      agentRejectionReason: (request) => this.agentAdmission.rejectionReason(request),
-      admittedCredentialNumber: () => this.agentAdmission.lastCredentialNumber,
-      createNotRevokedCheck: () => this.agentAdmission.createNotRevokedCheck(),
-      sendToReplica: (to, body) => replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage),
-    })
     replicaRelayPort.on('message', (message: RelayEvent) => {
-      if (message.kind === 'reach') {
-        this.tracker.setReachableMembers(message.reachableMemberIds)
-        this.agentSockets.crossReplicaRelay.setReachableMembers(message.reachableMemberIds)
-      } else if (message.kind === 'relay' && isAgentRelayMessage(message.body))
-        this.agentSockets.crossReplicaRelay.handleReplicaMessage(message.from, message.body)
+      if (message.kind === 'reach') this.tracker.setReachableMembers(message.reachableMemberIds)
       else if (message.kind === 'relay') this.tracker.handleRelayedSignal(message.body)
     })
     this.sweeper = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () =>
@@ -162,25 +134,16 @@ class FrontEnd implements WebFrontEnd {
   }
 
   readonly upgrade: WebFrontEnd['upgrade'] = (socket, handshake, rest, share) => {
-    const { sockets, agentSockets } = this
     this.sweeper.resumeNormalRate()
-    const handler = handshake.path.endsWith(RELAY_PATH) ? agentSockets : sockets
-    handler.upgrade(socket, handshake, rest, share)
+    this.sockets.upgrade(socket, handshake, rest, share)
   }
 
   private runChecksAndReportIfInUse(): boolean {
     const nowMs = monotonicMs()
     this.sockets.runPeriodicChecks(nowMs)
-    this.agentSockets.runPeriodicChecks(nowMs)
     this.tracker.runPeriodicChecks(nowMs)
     this.scheduleChangeFlush()
-    return (
-      this.sockets.size +
-        this.agentSockets.size +
-        this.registry.size +
-        this.tracker.pendingChanges.usedSlotCount >
-      0
-    )
+    return this.sockets.size + this.registry.size + this.tracker.pendingChanges.usedSlotCount > 0
   }
 
   /** Schedules passing the swarm changes of this event loop iteration to the replica thread as one batch. */
@@ -207,8 +170,6 @@ class FrontEnd implements WebFrontEnd {
       ...this.counts,
       socketsNow: this.sockets.size,
       browsersNow: this.registry.size,
-      agentsNow: this.agentSockets.agentCount,
-      agentPagesNow: this.agentSockets.webUiCount,
       pendingNow: this.tracker.pendingChanges.usedSlotCount,
       waitingNow: this.tracker.waitingRequestCount,
     }
@@ -220,14 +181,12 @@ class FrontEnd implements WebFrontEnd {
     // expire instead.
     const until = this.replicaStatus.canServeReads(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
     this.tracker.stop(nowMs)
-    this.agentSockets.closeAllGracefully('this replica is stopping; reconnect to another one')
     this.flushChangesToReplica()
     await this.sockets.stop('this tracker replica is stopping; reconnect to another one')
     while (this.tracker.pendingChanges.usedSlotCount > 0 && monotonicMs() < until)
       await new Promise((resolve) => setTimeout(resolve, TIMEOUT_CHECK_INTERVAL_MS / 5))
     this.sweeper.stop()
     clearInterval(this.peerRefreshTimer)
-    this.agentSockets.terminateAll()
     this.replicaRelayPort.close()
   }
 }

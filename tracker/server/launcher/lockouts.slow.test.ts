@@ -10,17 +10,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
-import { until } from '@skep/testing/harness/wait.ts'
-import {
-  AGENT_PROTOCOL,
-  decodeKey,
-  RELAY_CLOSE,
-  SESSION_PROLOGUE,
-  TARGET_KIND,
-  WEB_UI_PROTOCOL,
-} from '@skep/wire/agent/agent-relay.ts'
 import { PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
-import { newSecret, noiseInitiate, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { WebSocket } from 'ws'
 import { createTempDir, httpGet, startServingTracker } from './process.case.ts'
 
@@ -50,14 +40,11 @@ async function openTcp(t: TestContext, port: unknown, text = '', localAddress = 
   socket.write(text)
 }
 
-async function openWebSocket(t: TestContext, url: string, protocols: string[], localAddress = HOST) {
-  const socket = new WebSocket(url, protocols, { localAddress })
+async function openWebSocket(t: TestContext, url: string, protocols: string[]): Promise<void> {
+  const socket = new WebSocket(url, protocols)
   t.after(() => socket.terminate())
-  const outcome = new Promise<'message' | number>((resolve) => {
-    socket.once('message', () => resolve('message')).once('close', resolve)
-  })
   await once(socket, 'open')
-  return { socket: socket.on('error', () => {}), outcome }
+  socket.on('error', () => {})
 }
 
 /** Sends a POST and resolves with the first chunk of the response. A streaming response stays open. */
@@ -95,30 +82,15 @@ async function startTrackerAndAgent(t: TestContext) {
   let stopAgent = async (): Promise<void> => {}
   t.after(() => stopAgent())
   const home = createTempDir(t)
-  const tracker = await startServingTracker(t, join(home, 'tracker'), '--relay-agents=anyone')
-  const agent = await startAgent({ home, flags: { relay: `http://${HOST}:${tracker.ports.http}` } })
+  const tracker = await startServingTracker(t, join(home, 'tracker'))
+  const agent = await startAgent({ home })
   stopAgent = async () => void (await agent.program.stop())
-  await until('the agent uses the relay', 60_000, async () =>
-    /"agentsNow": 1/.test((await tracker.get('/stats')).text),
-  )
   const addToken = async (role: string): Promise<string> =>
     (await tracker.ctl('token', 'add', role, `--role=${role}`)).out.trim()
   const tokens = {
     reader: await addToken('reader'),
     operator: await addToken('operator'),
     admin: await addToken('admin'),
-  }
-  /** Connects to the relay, sends `message` and resolves with 'message' or the close code. */
-  const callRelay = async (row: TestContext, protocol: string, from: string, message?: Uint8Array) => {
-    const { socket, outcome } = await openWebSocket(
-      row,
-      `ws://${HOST}:${tracker.ports.http}/relay`,
-      [protocol],
-      from,
-    )
-    if (message === undefined) return null
-    socket.send(message)
-    return await outcome
   }
   const pair = async (row: TestContext, code: string, from = HOST): Promise<{ token?: string }> =>
     JSON.parse(await post(row, agent.controlPort, '/pair', JSON.stringify({ code, name: 'phone' }), '', from))
@@ -127,11 +99,8 @@ async function startTrackerAndAgent(t: TestContext) {
     await client.list()
     client.close()
   }
-  return { home, tracker, ports: tracker.ports, agent, tokens, callRelay, pair, connectAsLocalUser }
+  return { home, tracker, ports: tracker.ports, agent, tokens, pair, connectAsLocalUser }
 }
-
-const sessionRequestFor = (key: Uint8Array): Uint8Array =>
-  Uint8Array.of(TARGET_KIND.key, ...key, ...noiseInitiate(key, SESSION_PROLOGUE).message)
 
 type Row = (t: TestContext, world: Awaited<ReturnType<typeof startTrackerAndAgent>>) => Promise<void>
 
@@ -187,22 +156,6 @@ const ROWS_BY_RESOURCE: Readonly<Record<string, Row>> = {
       await post(t, ports.http, WATCH_SWARMS_RPC, EMPTY_STREAM_REQUEST, tokens.admin),
       /"reset":true/,
     )
-  },
-  async 'Relayed browsers of one agent'(t, { agent, callRelay }) {
-    const message = sessionRequestFor(
-      decodeKey((await agent.client.request({ command: 'pair' })).relay!.key)!,
-    )
-    await repeat(64, () => callRelay(t, WEB_UI_PROTOCOL, OTHER_HOST, message))
-    assert.equal(await callRelay(t, WEB_UI_PROTOCOL, HOST, message), 'message')
-  },
-  async 'Relayed browsers'(t, { callRelay }) {
-    await repeat(1000, () => callRelay(t, WEB_UI_PROTOCOL, OTHER_HOST))
-    const outcome = await callRelay(t, WEB_UI_PROTOCOL, HOST, sessionRequestFor(publicKeyOf(newSecret())))
-    assert.equal(outcome, RELAY_CLOSE.agentNotFound)
-  },
-  async 'Relayed agents'(t, { callRelay }) {
-    await repeat(1000, () => callRelay(t, AGENT_PROTOCOL, OTHER_HOST))
-    assert.equal(await callRelay(t, AGENT_PROTOCOL, HOST, publicKeyOf(newSecret())), 'message')
   },
   async 'Pairing attempts'(t, { agent, pair }) {
     const { code } = await agent.client.request({ command: 'pair' })

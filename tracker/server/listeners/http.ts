@@ -7,7 +7,6 @@ import type { Logger } from '@skep/cli/log.ts'
 import { formatEndpoint } from '@skep/cli/options/values.ts'
 import type { TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import type { WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
-import type { TrackerConfig } from '../../config/types.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from '../../frontend/http/server.ts'
 import { startListing } from '../../frontend/listing/start.ts'
 import type { NamedPeers } from '../../frontend/rpc/peer-names.ts'
@@ -33,7 +32,6 @@ type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets' | 't
   readonly log: Logger
   /** Ring buffers that carry browser peers' changes to the replica thread. */
   readonly webSocketRingBuffers: FrontEndRingBuffers
-  readonly relayAgents: TrackerConfig['relayAgents']
   readonly replicaRelayPort: MessagePort
 }
 

@@ -1,14 +1,9 @@
-// Serves the web UI on the HTTP port: the cluster UI at /app, and the UI for relayed agents. The agent's
-// service worker and manifest are not served here, because they belong to the agent's own origin.
+// Serves the cluster's web UI at /app on the HTTP port. The agent's service worker and manifest are not
+// served here, because they belong to the agent's own origin.
 
-import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
-import { BUILT_DIR, WebUiFiles } from '../../../pwa/files.ts'
+import { WebUiFiles } from '../../../pwa/files.ts'
 import type { Page } from '../../frontend/http/pages/pages.ts'
 
-const HTML_FILE_BY_URL_PATH: Readonly<Record<string, string>> = {
-  '/app': '/tracker.html',
-  [AGENTS_PATH]: '/index.html',
-}
 const ASSET_PATH_PATTERN = /^\/(assets\/|icon)/
 
 /** The web UI's static files. They are loaded on first use, because most trackers only receive announces. */
@@ -16,9 +11,9 @@ let cachedWebUiFiles: WebUiFiles | null = null
 
 /** Returns the web UI file at `path`, or null if there is none. */
 export function webUiFile(path: string, encodings: string): Page | null {
-  const file = HTML_FILE_BY_URL_PATH[path] ?? (ASSET_PATH_PATTERN.test(path) ? path : null)
+  const file = path === '/app' ? '/tracker.html' : ASSET_PATH_PATTERN.test(path) ? path : null
   if (file === null) return null
-  cachedWebUiFiles ??= new WebUiFiles(BUILT_DIR, false)
+  cachedWebUiFiles ??= new WebUiFiles()
   const requestHeaders = { encoding: encodings, etag: '' }
   const response = cachedWebUiFiles.answer(file, requestHeaders)
   if (response === null) return null

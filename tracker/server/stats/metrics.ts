@@ -279,16 +279,6 @@ export const METRICS: readonly Metric[] = [
   ),
   defineGauge('skep_websockets', 'Open WebSockets of browsers', (f) => f.webSocketCounters.socketsNow ?? 0),
   defineGauge(
-    'skep_relayed_agents',
-    'Agents that use this replica as a relay',
-    (f) => f.webSocketCounters.agentsNow ?? 0,
-  ),
-  defineGauge(
-    'skep_relayed_web_uis',
-    'Web UIs connected to an agent through this replica',
-    (f) => f.webSocketCounters.agentPagesNow ?? 0,
-  ),
-  defineGauge(
     'skep_serving',
     '1 while the replica has a valid lease and serves announces',
     metricReaderOfReplicaStats((r) => Number(r.serving)),

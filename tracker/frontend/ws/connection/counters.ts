@@ -35,11 +35,6 @@ export const WEB_COUNTERS = {
   relaysReceived: 'Offers and answers received from another replica',
   undelivered: 'Offers and answers that could not be delivered',
   restored: 'Browser peers stored again because they were missing from the table',
-  agents: 'Agents accepted for relaying',
-  agentsRefused: 'Agents rejected, or over the relay capacity',
-  webUiConnections: 'Web UI connections to an agent through this cluster',
-  agentNotConnected: 'Web UI connections whose agent was not connected',
-  agentBytes: 'Bytes relayed between web UIs and agents',
   refreshesDropped: 'Refreshes dropped because the ring buffer was full; the next announce makes up for them',
 } as const
 

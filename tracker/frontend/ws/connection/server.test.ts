@@ -42,7 +42,7 @@ class Fixture {
   async listen(t: TestContext): Promise<void> {
     this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
       const headerFields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
-      this.sockets.upgrade(socket, { method, path: url, query: '', passkey: null, headerFields }, rest, {
+      this.sockets.upgrade(socket, { method, path: url, passkey: null, headerFields }, rest, {
         clientAddress: { v6: false, words: new Int32Array(4) },
         hasBudgetLeft: () => this.remainingMessageBudget > 0,
         chargeForMessage: () => this.remainingMessageBudget--,

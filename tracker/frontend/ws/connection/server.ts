@@ -52,7 +52,7 @@ const GOING_AWAY = 1001
  * Returns the options of `ws` that limit a message's size, its frames and its TCP segments. Each frame or
  * segment takes about 300 bytes of memory, however little data it has. Full segments have at least 536 bytes.
  */
-export const messageLimits = (maxBytes: number) => ({
+const messageLimits = (maxBytes: number) => ({
   maxPayload: maxBytes,
   maxFragments: 16,
   maxBufferedChunks: 16 + Math.ceil(maxBytes / 536),
@@ -61,7 +61,6 @@ export const messageLimits = (maxBytes: number) => ({
 export type Handshake = {
   readonly method: string
   readonly path: string
-  readonly query: string
   /** The passkey from the URL, or null if there is none. */
   readonly passkey: string | null
   /** Header fields, with lowercase names. */
