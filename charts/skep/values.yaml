@@ -141,11 +141,6 @@ cluster:
     mode: null
     # -- Secret of type kubernetes.io/tls with the client-facing certificate. See certManager to have one issued.
     secretName: null
-  replicaTls:
-    # -- Mutual TLS between replicas: off, optional (the network key is also accepted) or required. Defaults to optional if a certificate is provided, otherwise off.
-    mode: null
-    # -- Secret with ca.crt, tls.crt and tls.key, shared by all replicas. If unset, the operator creates one.
-    secretName: null
   # -- Whether clients need a passkey: off, optional or required. If unset, the value set with `skep ctl settings` applies.
   passkeys: null
   multicast:
@@ -166,8 +161,6 @@ certManager:
   issuerRef: {}
   # -- DNS names for that certificate. Include Service names only if the issuer can sign them.
   dnsNames: []
-  # -- cert-manager issuer for the replicas' certificate. It must not issue certificates to anyone else. Disabled if empty.
-  replicaIssuerRef: {}
 
 agents:
   # -- StatefulSet runs agents.replicas agents (BitTorrent clients) with a volume each. DaemonSet runs one on each node over agents.hostPath, which needs the privileged Pod Security level.

@@ -154,7 +154,7 @@ test('fails at startup with an actionable error when the files are invalid', asy
   symlinkSync('/dev/zero', join(folder, 'endless'))
   await assert.rejects(openCertificate({ cert: join(folder, 'endless'), key }), /it is a device/)
   put('tls.key', firstCertificate.key)
-  await assert.rejects(openCertificate({ cert, key, ca: key }), /no PEM certificate found/)
+  await assert.rejects(openCertificate({ cert: key, key }), /no PEM certificate found/)
 })
 
 test('issued certificates have the requested names, issuer and validity', () => {

@@ -1,4 +1,4 @@
-// Loads a TLS certificate, its key and optional CAs, and reloads them together when the files change. The
+// Loads a TLS certificate and its key, and reloads them together when the files change. The
 // previous certificate stays active if a file is incomplete, the key does not match, or the new certificate
 // is not currently valid while the previous one is.
 
@@ -13,15 +13,13 @@ export type CertificateFiles = {
   /** The leaf certificate, followed by any intermediates. */
   readonly cert: string
   readonly key: string
-  /** Trusted CAs. The default is the system's trust store. */
-  readonly ca?: string | undefined
 }
 
 export type Certificate = {
   /** For `tls.connect`, `new TLSSocket` or an `SNICallback`. */
   readonly context: SecureContext
   /** For servers that do not accept a context. */
-  readonly pem: { readonly cert: string; readonly key: string; readonly ca?: string | undefined }
+  readonly pem: { readonly cert: string; readonly key: string }
   /** Subject alternative names in OpenSSL's format: `DNS:a.example, IP Address:10.0.0.1`. */
   readonly names: string
   /** Validity period in Unix milliseconds. */
@@ -88,11 +86,7 @@ export async function openCertificate(
   }
 }
 
-const pathsOf = ({ cert, key, ca }: CertificateFiles): string[] => [
-  cert,
-  key,
-  ...(ca === undefined ? [] : [ca]),
-]
+const pathsOf = ({ cert, key }: CertificateFiles): string[] => [cert, key]
 
 export class WatchedCertificate {
   readonly files: CertificateFiles
@@ -204,7 +198,7 @@ function validityError({ validFrom, expiresAt }: Certificate): string {
 /** Builds a certificate from file contents in the order of `pathsOf`. Throws `CertificateError`. */
 function parseCertificateFiles(
   files: CertificateFiles,
-  [cert = '', key = '', ca]: readonly string[],
+  [cert = '', key = '']: readonly string[],
 ): Certificate {
   const chain = parsePemCertificates(files.cert, cert)
   const leaf = chain[0]!
@@ -218,7 +212,7 @@ function parseCertificateFiles(
     )
   }
   // Re-encode the chain, because OpenSSL rejects certificates joined without a newline.
-  const pem = { cert: chain.join(''), key, ca: ca && parsePemCertificates(files.ca!, ca).join('') }
+  const pem = { cert: chain.join(''), key }
   try {
     return {
       context: createSecureContext({ ...pem, minVersion: 'TLSv1.2' }),

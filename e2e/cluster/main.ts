@@ -40,7 +40,6 @@ type Options = {
   rounds?: number
   rate: number
   keepalive: number
-  certificates?: true
   seedbox?: true
   privateSite?: true
   only: string[]
@@ -62,7 +61,6 @@ const command = suiteCommand(
   .option('--rate <n>', 'Requests per second to each replica.', numberRangeParser(20, 1000), 150)
   .option('--only <faults>', 'Inject only these faults.', nameListParser(FAULT_NAMES), FAULT_NAMES)
   .option('--keepalive <ms>', 'Heartbeat interval.', numberRangeParser(100, 5000), 1000)
-  .option('--certificates', 'Authenticate replicas only with certificates, not with the network key.')
   .option('--seedbox', 'Instead of injecting faults, start and stop 10,000 torrents with libtorrent.')
   .option('--private-site', 'Check passkey imports, the transfer feed and backups under kills and freezes.')
   .option('--json <file>', 'Write the measurements to this file.')
@@ -70,18 +68,13 @@ const command = suiteCommand(
 
 type ClusterResult = ClusterRunResult & { readonly seed: number; readonly replicas: number }
 
-function reportClusterResult(
-  suite: Suite,
-  result: ClusterResult,
-  { rate, only, certificates }: Options,
-): void {
+function reportClusterResult(suite: Suite, result: ClusterResult, { rate, only }: Options): void {
   const { seed, replicas, rounds, faults } = result
   const name = `${replicas} replicas, seed ${seed}`
   print(`  ${result.responses} responses checked, ${result.acknowledged} announces acknowledged`)
   for (const [text, count] of Object.entries(result.errors)) print(`  ${count} error responses "${text}"`)
   if (faults.length > 0) {
     const flags = toFlags({ replicas, seed, rounds: rounds.length + 1, rate, only: only.join() })
-    if (certificates) flags.push('--certificates')
     suite.fail(name, `${faults.join('\n')}\nrerun: ${command.name()} ${flags.join(' ')}`)
   } else if (rounds.length > 0) suite.pass(name, `: ${rounds.length} rounds`)
 }
@@ -123,7 +116,6 @@ await runSuite<Options>(command, {
         rate: options.rate,
         only: options.only,
         keepaliveMs: options.keepalive,
-        certificates: options.certificates === true,
         keep: options.keep === true,
         print,
       })

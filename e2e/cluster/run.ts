@@ -5,8 +5,6 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
-import { ReplicaCertificates } from '@skep/testing/harness/cluster/certificates.ts'
 import { ALL_REPLICAS, ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History, NUM_WANT_ALL } from '@skep/testing/harness/cluster/history.ts'
 import { Load, makeAnnounceRequest } from '@skep/testing/harness/cluster/load.ts'
@@ -52,8 +50,6 @@ export type ClusterRunOptions = {
   readonly rate: number
   readonly only: readonly string[]
   readonly keepaliveMs: number
-  /** True if the replicas authenticate each other only with TLS certificates. */
-  readonly certificates: boolean
   readonly folder: string
   /** True to write the request history even if the run passes. */
   readonly keep: boolean
@@ -85,9 +81,6 @@ export type ClusterRunResult = {
   readonly faults: readonly string[]
 }
 
-/** Names of the initial replicas (r0, r1, ...) and of replicas that join later (n1, n2, ...). */
-const REPLICA_NAMES = ['r', 'n'].flatMap((letter) => Array.from({ length: 100 }, (_, i) => `${letter}${i}`))
-
 export async function runCluster(options: ClusterRunOptions): Promise<ClusterRunResult> {
   const { seed, folder, print } = options
   mkdirSync(folder, { recursive: true })
@@ -95,16 +88,7 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
   const history = new History(TORRENT_COUNT, leaseMs, giveUpAfterMs(options.keepaliveMs))
   const client = new ClusterClient(history, seed)
   const keepalive = ['--keepalive', `${options.keepaliveMs}ms`, '--missed', String(MISSED_KEEPALIVES)]
-  const usesCertificates = options.certificates
-    ? [
-        ...new ReplicaCertificates(folder, REPLICA_NAMES, createCertificateAuthority('replicas', 30)).options,
-        '--replica-tls=required',
-      ]
-    : []
-  const replicas = new Replicas(folder, options.hosts, options.onLoopback, [
-    ...keepalive,
-    ...usesCertificates,
-  ])
+  const replicas = new Replicas(folder, options.hosts, options.onLoopback, [...keepalive])
   const random = new Random(seed)
   const context: FaultContext = {
     replicas,

@@ -170,19 +170,14 @@ describe('Helm chart', () => {
     assert.deepEqual([valueAtPath(bare, 'tls'), valueAtPath(bare, 'passkeys')], [{ mode: 'off' }, 'off'])
     const all = await renderManifests(
       ...toSetFlags({ 'certManager.issuerRef.name': 'public', 'certManager.dnsNames[0]': 'tracker.example' }),
-      ...toSetFlags({ 'certManager.replicaIssuerRef.name': 'inner', 'cluster.name': 'hive' }),
+      ...toSetFlags({ 'cluster.name': 'hive' }),
     )
     const cluster = findOnlyManifest(all, 'TrackerCluster')
     assert.deepEqual(valueAtPath(cluster, 'spec.tls'), { secretName: 'hive-certificate' })
-    const replicas = { secretName: 'hive-replica-certificate' }
-    assert.deepEqual(valueAtPath(cluster, 'spec.replicaTls'), replicas)
     const certificates = all.filter((o) => o.kind === 'Certificate')
     assert.deepEqual(
       certificates.map((o) => [valueAtPath(o, 'spec.secretName'), valueAtPath(o, 'spec.dnsNames')]),
-      [
-        ['hive-certificate', ['tracker.example']],
-        ['hive-replica-certificate', ['*.hive-replicas.ns.svc']],
-      ],
+      [['hive-certificate', ['tracker.example']]],
     )
     assert.deepEqual(
       [...standard, ...all].filter((o) => o.kind === 'Secret'),
@@ -204,11 +199,6 @@ describe('Helm chart', () => {
       ['serviceAccount.create', false, /serviceAccount.name/],
       ['certManager.issuerRef.name', 'a', /certManager.dnsNames/],
       ['cluster.tls.secretName=a,certManager.dnsNames[0]=b,certManager.issuerRef.name', 'c', /one of them/],
-      [
-        'certManager.dnsNames[0]=b,certManager.replicaIssuerRef.name=a,certManager.issuerRef.name',
-        'a',
-        /must differ from issuerRef/,
-      ],
       ['agents.replicas=1,agents.mode', 'DaemonSet', /set agents.replicas to 0/],
       ['agents.replicas=1,cluster.create', false, /agents require this release's cluster/],
     ] as const)
@@ -532,7 +522,7 @@ describe('Helm chart', () => {
       ingress.map(({ ports, from }) => [ports.map((p) => p.port), from?.length ?? 'all']),
       [
         [['udp', 'http'], 'all'],
-        [[5560, 5561], 1],
+        [[5560], 1],
         [[8169], 2],
         [[8167], 'all'],
       ],

@@ -112,7 +112,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   for (const [name, spec] of [
     ['plain', {}],
     ['rich', FULL_SPEC],
-    ['encrypted', { tls: { mode: 'required' }, replicaTls: { mode: 'required' } }],
+    ['encrypted', { tls: { mode: 'required' } }],
     ['multicast', { multicast: { enabled: true, interface: 'eth1' } }],
     ['host', { hostNetwork: true, topologySpread: { nodes: 'Required', zones: 'Required' } }],
   ] as const)

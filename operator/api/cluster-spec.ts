@@ -307,22 +307,6 @@ const CLIENT_TLS_SCHEMA = withCelRules(
   },
 )
 
-const REPLICA_TLS_SCHEMA = v.object({
-  mode: optionalField(
-    OFF_OPTIONAL_REQUIRED_SCHEMA,
-    'Replica TLS mode: "optional" (replicas authenticate with a certificate or the network key), ' +
-      '"required" (with a certificate only) or "off". Quote "off", or YAML parses it as a boolean. A ' +
-      'change between "off" and "required" goes through "optional" and takes two rolling updates. ' +
-      'Defaults to "optional" if secretName is set, and to "off" otherwise.',
-  ),
-  secretName: optionalField(
-    objectNameSchema('Secret'),
-    'Name of a Secret in the same namespace with ca.crt, tls.crt and tls.key. The certificate must be ' +
-      'valid for *.<name>-replicas.<namespace>.svc. If unset, the operator creates and renews the ' +
-      'Secret <name>-replica-tls.',
-  ),
-})
-
 /** Schema of a Raft voter count. It must be odd, and at most 7 because each voter adds commit latency. */
 const VOTER_COUNT_SCHEMA = withCelRules(
   v.pipe(
@@ -562,11 +546,6 @@ const SPEC_FIELDS_SCHEMA = v.object({
     {},
     'TLS for client connections: HTTPS, secure WebSocket and the control API.',
   ),
-  replicaTls: fieldWithOperatorDefault(
-    REPLICA_TLS_SCHEMA,
-    {},
-    'Mutual TLS between replicas, as an alternative to authentication with the network key.',
-  ),
   passkeys: optionalField(
     OFF_OPTIONAL_REQUIRED_SCHEMA,
     'Whether clients need a passkey: "off" (passkeys are ignored), "optional" (an invalid passkey is ' +
@@ -693,11 +672,5 @@ export const CLUSTER_SPEC_SCHEMA = withCelRules(
     message:
       'spec.topologySpread.nodes cannot be Off with spec.multicast: replicas on the same node would need the same ports',
     fieldPath: '.topologySpread.nodes',
-  },
-  {
-    rule: '!has(self.tls) || !has(self.tls.secretName) || !has(self.replicaTls) || !has(self.replicaTls.secretName) || self.tls.secretName != self.replicaTls.secretName',
-    message:
-      'spec.replicaTls.secretName must differ from spec.tls.secretName: otherwise a client-facing certificate could authenticate as a replica',
-    fieldPath: '.replicaTls.secretName',
   },
 )

@@ -12,7 +12,6 @@ export type SpecWithDefaults = DefaultedValueOf<typeof CLUSTER_SPEC_SCHEMA> & {
   /** `tag` is the spec's image tag, or the operator's version if the spec has none. */
   readonly image: { readonly tag: string }
   readonly tls: { readonly mode: TlsMode }
-  readonly replicaTls: { readonly mode: TlsMode }
 }
 
 export type ServiceSpecWithDefaults = SpecWithDefaults['services']['udp']
@@ -35,11 +34,10 @@ export const withSpecDefaults = (spec: TrackerClusterSpec, version: string): Spe
     ...s,
     image: { ...s.image, tag: s.image.tag ?? version },
     tls: { ...s.tls, mode: tlsModeOrDefault(s.tls) },
-    replicaTls: { ...s.replicaTls, mode: tlsModeOrDefault(s.replicaTls) },
   }
 }
 
-const tlsModeOrDefault = ({ mode, secretName }: NonNullable<TrackerClusterSpec['replicaTls']>): TlsMode =>
+const tlsModeOrDefault = ({ mode, secretName }: NonNullable<TrackerClusterSpec['tls']>): TlsMode =>
   mode ?? (secretName === undefined ? 'off' : 'optional')
 
 /**
@@ -49,16 +47,11 @@ const tlsModeOrDefault = ({ mode, secretName }: NonNullable<TrackerClusterSpec['
  */
 export const specWithDecisionsApplied = (
   requested: SpecWithDefaults,
-  { hasMulticastSidecar, clientTlsMode, replicaTlsMode, replicaTlsSecretName }: OwnedObjectDecisions,
+  { hasMulticastSidecar, clientTlsMode }: OwnedObjectDecisions,
 ): SpecWithDefaults => {
   const s = {
     ...requested,
     tls: { ...requested.tls, mode: clientTlsMode },
-    replicaTls: {
-      mode: replicaTlsMode,
-      // Use the planner's Secret name, which the spec lacks while replica TLS is being turned off.
-      ...(replicaTlsSecretName === '' ? {} : { secretName: replicaTlsSecretName }),
-    },
   }
   return hasMulticastSidecar
     ? { ...s, hostNetwork: true, topologySpread: { ...s.topologySpread, nodes: 'Required' } }

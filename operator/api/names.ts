@@ -19,8 +19,7 @@ export const configMapName = (cluster: string): string => `${cluster}-config`
 /** Name of the pods' ServiceAccount. It has a suffix because a cluster may be named "default". */
 export const serviceAccountName = (cluster: string): string => `${cluster}-replica`
 /** Name of an operator-generated certificate Secret. */
-export const certificateSecretName = (cluster: string, purpose: 'tls' | 'replica-tls'): string =>
-  `${cluster}-${purpose}`
+export const certificateSecretName = (cluster: string): string => `${cluster}-tls`
 /** Name of the operator-generated network key Secret. */
 export const networkKeySecretName = (cluster: string): string => `${cluster}-network-key`
 /** Name of the Secret with the token that the cluster's agents share. */
@@ -31,8 +30,6 @@ export const jobName = (cluster: string, purpose: string, ordinal: number): stri
   `${cluster}-${purpose}-${ordinal}`
 
 export const REPLICA_TO_REPLICA_PORT = 5560
-/** Additional replica-to-replica port, used when replica TLS is enabled. */
-export const REPLICA_TLS_PORT = 5561
 export const CONTROL_API_PORT = 8169
 /** Port that serves only the health probes. */
 export const HEALTH_PROBE_PORT = 8167

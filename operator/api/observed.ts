@@ -20,8 +20,8 @@ export type ObservedCluster = {
   /** The bootstrap settings in the cluster's ConfigMap, or null if the ConfigMap does not exist. */
   readonly bootstrapConfig: ObservedBootstrapConfig | null
   readonly networkKey: ObservedNetworkKey | null
-  /** The state of the Secret of each TLS certificate that the spec requires. */
-  readonly certificates: readonly ObservedCertificate[]
+  /** The state of the Secret of the TLS certificate, or null if the spec requires none. */
+  readonly certificate: ObservedCertificate | null
   readonly statefulSet: ObservedStatefulSet | null
   readonly pods: readonly ObservedPod[]
   /** Why the StatefulSet or a Job cannot create a pod, such as an exceeded quota. Empty if nothing failed. */
@@ -109,11 +109,7 @@ export type ObservedNetworkKey = {
   readonly phase: 'Adding' | 'Swapping' | 'Done'
 }
 
-/** Whether a certificate secures client or replica-to-replica connections. Also used as its volume name. */
-export type CertificatePurpose = 'tls' | 'replica-tls'
-
 export type ObservedCertificate = {
-  readonly purpose: CertificatePurpose
   readonly secretName: string
   /** True if the operator generates the certificate. */
   readonly isOperatorGenerated: boolean
@@ -131,9 +127,6 @@ export type ObservedStatefulSet = {
   readonly hasMulticastSidecar: boolean
   /** TLS mode for client connections, as set in the pod template. */
   readonly clientTlsMode: TlsMode
-  readonly replicaTlsMode: TlsMode
-  /** Name of the replica TLS Secret that the template mounts, or '' if there is none. */
-  readonly replicaTlsSecretName: string
   /**
    * Revision of the template for new pods. Empty until the StatefulSet controller has observed the latest
    * generation.
@@ -289,12 +282,11 @@ export type ReplicaStatusReport = {
   readonly isDiskFull: boolean
   /** The number of shards, and of the read replicas that this one should have. Absent without sharding. */
   readonly shard?: { readonly shardCount: number; readonly readReplicas: number }
-  readonly certificates: readonly LoadedCertificateStatus[]
+  readonly certificate: LoadedCertificateStatus | null
 }
 
 /** State of a certificate that a replica has loaded. */
 export type LoadedCertificateStatus = {
-  readonly purpose: CertificatePurpose
   /** Expiry time of the certificate, in milliseconds since the epoch. */
   readonly expiresAtMs: number
   /** Why the current certificate files could not be loaded, or '' if they are in use. */

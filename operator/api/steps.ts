@@ -25,11 +25,7 @@ export type OwnedObjectDecisions = {
   readonly hasMulticastSidecar: boolean
   /** TLS mode for client connections: the one in the spec, or `off` until a certificate exists. */
   readonly clientTlsMode: TlsMode
-  /** TLS mode between replicas. A change between `off` and `required` first passes through `optional`. */
-  readonly replicaTlsMode: TlsMode
-  /** Name of the replica TLS Secret, or '' if there is none. */
-  readonly replicaTlsSecretName: string
-  /** True once the TLS certificates exist and any backup has been restored to the volume of pod 0. */
+  /** True once the TLS certificate exists and any backup has been restored to the volume of pod 0. */
   readonly mayStartPods: boolean
 }
 

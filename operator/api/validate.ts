@@ -138,16 +138,11 @@ const checkMulticastSettings = (
       report(`spec.options.${option}`, 'cannot be set with spec.multicast: the sidecar depends on it')
 }
 
-const checkTlsSettings = ({ tls, replicaTls }: SpecWithDefaults, report: ReportFieldError): void => {
+const checkTlsSettings = ({ tls }: SpecWithDefaults, report: ReportFieldError): void => {
   if (tls.secretName !== undefined && tls.dnsNames.length > 0)
     report(
       'spec.tls.dnsNames',
       'applies only to operator-issued certificates and cannot be combined with spec.tls.secretName',
-    )
-  if (tls.secretName !== undefined && tls.secretName === replicaTls.secretName)
-    report(
-      'spec.replicaTls.secretName',
-      'must differ from spec.tls.secretName: otherwise a client-facing certificate could authenticate as a replica',
     )
   if (tls.mode === 'off' && tls.hsts)
     report('spec.tls.hsts', 'requires TLS: it would lock browsers out while spec.tls.mode is off')

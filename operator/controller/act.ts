@@ -185,13 +185,13 @@ const applyObjects = async (
   { objects, objectDecisions }: StepOfKind<'apply'>,
 ): Promise<void> => {
   const { api } = writer.context
-  const { certificatesBySecretName } = existingStateToPreserve(api, writer.trackerCluster)
+  const { certificate } = existingStateToPreserve(api, writer.trackerCluster)
   for (const object of desiredObjectsOf(writer, objectDecisions)) {
     const { kind, metadata } = object
     if (!objects.some((o) => o.kind === kind && o.name === metadata.name)) continue
     // Unless a certificate is being renewed, skip a Secret that already exists on the API server. Otherwise a
     // stale cache could cause the network key, or a CA that clients trust, to be replaced.
-    const renewed = certificatesBySecretName.has(metadata.name)
+    const renewed = certificate?.secretObject.metadata.name === metadata.name
     if (
       kind === 'Secret' &&
       !renewed &&

@@ -78,7 +78,7 @@ export const createTestContext = (): TestContext => {
     },
     nowMs: () => context.currentTimeMs,
     generateNetworkKey: () => `key-${++keys}-`.padEnd(40, 'k'),
-    issueCertificate: (_purpose, names, kept) => ({
+    issueCertificate: (names, kept) => ({
       caCertPem: kept?.caCertPem ?? 'authority',
       caKeyPem: kept?.caKeyPem ?? 'key',
       cert: names.join(),

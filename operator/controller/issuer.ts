@@ -1,4 +1,4 @@
-// Issues certificates for clusters that do not supply their own. Each purpose has a long-lived private CA,
+// Issues certificates for clusters that do not supply their own. Each cluster has a long-lived private CA,
 // which signs short-lived certificates that are renewed well before they expire. Browsers trust them only if
 // the CA's ca.crt is installed.
 
@@ -11,10 +11,9 @@ const CERTIFICATE_VALIDITY_DAYS = 90
 const RENEW_CERTIFICATE_AFTER_DAYS = 60
 const DAY_MS = 86_400_000
 
-export const issueCertificate: IssueCertificate = (purpose, names, existing) => {
+export const issueCertificate: IssueCertificate = (names, existing) => {
   const authority =
-    loadCa(existing) ??
-    createCertificateAuthority(`Skep ${purpose} of ${names.at(-2) ?? names[0]}`, CA_VALIDITY_DAYS)
+    loadCa(existing) ?? createCertificateAuthority(`Skep CA of ${names.at(-2)}`, CA_VALIDITY_DAYS)
   const { cert, key } = authority.issue({ names, days: CERTIFICATE_VALIDITY_DAYS })
   const { cert: caCertPem, key: caKeyPem } = authority.pair
   return { caCertPem, caKeyPem, cert, key, renewAtMs: Date.now() + RENEW_CERTIFICATE_AFTER_DAYS * DAY_MS }
@@ -24,7 +23,7 @@ export const issueCertificate: IssueCertificate = (purpose, names, existing) => 
  * Loads the CA from the existing Secret. Returns null if there is none or it is invalid, in which case a new
  * CA is created.
  */
-const loadCa = (existing: Parameters<IssueCertificate>[2]): CertificateAuthority | null => {
+const loadCa = (existing: Parameters<IssueCertificate>[1]): CertificateAuthority | null => {
   if (existing === null) return null
   try {
     return new CertificateAuthority({ cert: existing.caCertPem, key: existing.caKeyPem })

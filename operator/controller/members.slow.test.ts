@@ -106,7 +106,7 @@ test('the operator reads the status of a real replica and changes its access lis
   assert.equal(report.swarmTableUsedFraction, 0)
 
   const ends = new X509Certificate(cert).validToDate.getTime()
-  assert.deepEqual(report.certificates, [{ purpose: 'tls', expiresAtMs: ends, error: '' }])
+  assert.deepEqual(report.certificate, { expiresAtMs: ends, error: '' })
   // The client rejects a replica whose certificate is not pinned, before it sends the bearer token.
   pinnedCertificates = []
   await assert.rejects(members.status({ ...at, podUid: 'w' }), /does not match the pinned certificate/)

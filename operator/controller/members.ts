@@ -256,11 +256,9 @@ const toStatusReport = (s: StatusResponse): ReplicaStatusReport => {
     swarmTableUsedFraction: swarmTableUtilizationOf(table),
     isDiskFull: disk?.full ?? false,
     ...(s.shard === undefined ? {} : { shard: s.shard }),
-    certificates: s.certificates.map(({ use, expiresAt, error }) => ({
-      purpose: use === 'replica' ? 'replica-tls' : 'tls',
-      expiresAtMs: Number(expiresAt) * 1000,
-      error,
-    })),
+    certificate: s.certificate
+      ? { expiresAtMs: Number(s.certificate.expiresAt) * 1000, error: s.certificate.error }
+      : null,
   }
 }
 

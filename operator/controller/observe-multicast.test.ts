@@ -132,8 +132,6 @@ test('nodes are listed only to enable multicast or scale up, and their count is 
         ...OBSERVED_STATEFUL_SET,
         hasMulticastSidecar: true,
         clientTlsMode: 'off',
-        replicaTlsMode: 'off',
-        replicaTlsSecretName: '',
       })
     )?.eligibleNodeCount,
     null,
@@ -143,8 +141,6 @@ test('nodes are listed only to enable multicast or scale up, and their count is 
     ...OBSERVED_STATEFUL_SET,
     hasMulticastSidecar: false,
     clientTlsMode: 'off',
-    replicaTlsMode: 'off',
-    replicaTlsSecretName: '',
   })
   assert.deepEqual([unknown?.eligibleNodeCount, unknown?.podSecurityLevel], [null, ''])
   assert.deepEqual(requestedKinds, ['Node', 'Namespace'])

@@ -20,7 +20,7 @@ import type {
   ObservedVolumeClaim,
 } from '../api/observed.ts'
 import { parseByteQuantity, parseTimestampToEpochMs } from '../api/units.ts'
-import { parseTlsModesFromArgs } from '../resources/certificates.ts'
+import { parseTlsModeFromArgs } from '../resources/certificates.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 
 type KubeCondition = {
@@ -37,12 +37,11 @@ export const toObservedStatefulSet = (object: KubeObject): ObservedStatefulSet =
     template?: {
       spec?: {
         containers?: readonly { name: string; args?: readonly string[] }[]
-        volumes?: readonly { name: string; secret?: { secretName?: string } }[]
       }
     }
   }
   const status = object.status as { observedGeneration?: number; updateRevision?: string } | undefined
-  const { containers = [], volumes = [] } = spec.template?.spec ?? {}
+  const { containers = [] } = spec.template?.spec ?? {}
   const replicas = spec.replicas ?? 1
   const size = Number(object.metadata.annotations?.[REPLICA_COUNT_ANNOTATION])
   return {
@@ -50,8 +49,7 @@ export const toObservedStatefulSet = (object: KubeObject): ObservedStatefulSet =
     replicas,
     replicasWhenNotHibernated: Number.isSafeInteger(size) && size > 0 ? size : Math.max(1, replicas),
     hasMulticastSidecar: containers.some((c) => c.name === SIDECAR_CONTAINER_NAME),
-    ...parseTlsModesFromArgs(containers.find((c) => c.name === 'tracker')?.args ?? []),
-    replicaTlsSecretName: volumes.find((v) => v.name === 'replica-tls')?.secret?.secretName ?? '',
+    clientTlsMode: parseTlsModeFromArgs(containers.find((c) => c.name === 'tracker')?.args ?? []),
     podTemplateRevision:
       status?.observedGeneration === object.metadata.generation ? (status?.updateRevision ?? '') : '',
     isTerminating: object.metadata.deletionTimestamp !== undefined,

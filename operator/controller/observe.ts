@@ -6,7 +6,7 @@ import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { ControlApiAddress, KubeObject, KubernetesApi } from '../api/clients.ts'
 import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
 import { CLUSTER_NAME_LABEL, selectorLabels } from '../api/labels.ts'
-import { configMapName, networkKeySecretName, udpServiceName } from '../api/names.ts'
+import { certificateSecretName, configMapName, networkKeySecretName, udpServiceName } from '../api/names.ts'
 import type {
   DriftedObject,
   ObservedCertificate,
@@ -19,7 +19,7 @@ import type {
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { decideOwnedObjects } from '../plan/decisions.ts'
-import { readCaFromSecret, requiredCertificates, requiredSecretEntriesOf } from '../resources/certificates.ts'
+import { readCaFromSecret, requiredCertificate, TLS_SECRET_ENTRIES } from '../resources/certificates.ts'
 import { readBootstrapConfig } from '../resources/config.ts'
 import { firstDriftedFieldPath } from '../resources/drift.ts'
 import { buildDesiredObjects, type SecretGenerators, type StateToPreserve } from '../resources/objects.ts'
@@ -58,7 +58,7 @@ export const observeCluster = async (
     .listCached('Pod', namespace, replicas)
     .filter((p) => isControlledBy(p, set?.metadata.uid ?? null))
   const networkKey = await readNetworkKeySecret(api, trackerCluster, state)
-  const certificates = await readCertificateSecrets(api, trackerCluster, state)
+  const certificate = await readCertificateSecret(api, trackerCluster, state)
   const observedPods = pods.flatMap((p) => toObservedPod(name, p) ?? [])
   const observedSet = set === null ? null : toObservedStatefulSet(set)
   const placed = observedPods.map((observed) => {
@@ -73,7 +73,7 @@ export const observeCluster = async (
     lastStepError: state.lastStepError,
     bootstrapConfig: config === null ? null : readBootstrapConfig(config),
     networkKey,
-    certificates,
+    certificate,
     statefulSet: observedSet,
     pods: observedPods,
     volumeClaims: api
@@ -176,25 +176,18 @@ const isControlledBy = (object: KubeObject, uid: string | null): boolean => {
 
 /**
  * Returns the values that must be preserved when the cluster's objects are rebuilt: the volume claim
- * template, the network keys and the generated certificates.
+ * template, the network keys and the generated certificate.
  */
 export const existingStateToPreserve = (api: KubernetesApi, resource: TrackerCluster): StateToPreserve => {
   const { name } = resource.metadata
   const set = getOwnedObject(api, resource, 'StatefulSet', name)
   const secret = getOwnedObject(api, resource, 'Secret', networkKeySecretName(name))
+  const tlsSecret = getOwnedObject(api, resource, 'Secret', certificateSecretName(name))
   return {
     volumeClaimTemplate: set === null ? null : volumeSizeAndClassOf(set),
     networkKeys:
       secret === null ? null : readNetworkKeys(secret, withSpecDefaults(resource.spec, '').networkKey.key),
-    certificatesBySecretName: new Map(
-      requiredCertificates(name, withSpecDefaults(resource.spec, '')).flatMap(
-        ({ isOperatorGenerated, secretName }) => {
-          const existing = isOperatorGenerated ? getOwnedObject(api, resource, 'Secret', secretName) : null
-          const kept = existing === null ? null : readCaFromSecret(existing)
-          return kept === null ? [] : [[secretName, kept] as const]
-        },
-      ),
-    ),
+    certificate: tlsSecret && readCaFromSecret(tlsSecret),
   }
 }
 
@@ -258,25 +251,23 @@ const readNetworkKeySecret = async (
   }
 }
 
-const readCertificateSecrets = async (
+const readCertificateSecret = async (
   api: KubernetesApi,
   resource: TrackerCluster,
   state: ClusterReconcileState,
-): Promise<ObservedCertificate[]> => {
+): Promise<ObservedCertificate | null> => {
   const { name, namespace } = resource.metadata
-  const desired = requiredCertificates(name, withSpecDefaults(resource.spec, ''))
-  return await Promise.all(
-    desired.map(async ({ purpose, secretName, isOperatorGenerated }) => {
-      const secret = isOperatorGenerated
-        ? await getOwnedSecret(api, resource, secretName)
-        : await api.getFromServer('Secret', namespace, secretName)
-      if (purpose === 'tls') pinReplicaCertificate(state, secret?.data?.['tls.crt'])
-      const missing = requiredSecretEntriesOf(purpose).filter((entry) => (secret?.data?.[entry] ?? '') === '')
-      const error =
-        secret === null ? 'does not exist' : missing.length === 0 ? '' : `has no ${missing.join(', ')}`
-      return { purpose, secretName, isOperatorGenerated, error }
-    }),
-  )
+  const desired = requiredCertificate(name, withSpecDefaults(resource.spec, ''))
+  if (desired === null) return null
+  const { secretName, isOperatorGenerated } = desired
+  const secret = isOperatorGenerated
+    ? await getOwnedSecret(api, resource, secretName)
+    : await api.getFromServer('Secret', namespace, secretName)
+  pinReplicaCertificate(state, secret?.data?.['tls.crt'])
+  const missing = TLS_SECRET_ENTRIES.filter((entry) => (secret?.data?.[entry] ?? '') === '')
+  const error =
+    secret === null ? 'does not exist' : missing.length === 0 ? '' : `has no ${missing.join(', ')}`
+  return { ...desired, error }
 }
 
 /**

@@ -39,7 +39,7 @@ import type {
 import type { OwnedObjectDecisions, ReconcilePlan, ReconcileStep } from '../api/steps.ts'
 import type { MemberStatusEntry, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from '../api/types.ts'
 import { formatRfc3339, parseDurationToMs } from '../api/units.ts'
-import { requiredCertificates } from '../resources/certificates.ts'
+import { requiredCertificate } from '../resources/certificates.ts'
 
 const TEST_CLUSTER_NAME = 't'
 const TEST_NAMESPACE = 'n'
@@ -135,7 +135,7 @@ export const observedClusterFromCase = (
     }),
     bootstrapConfig: parseBootstrapConfigLine(lines, status),
     networkKey: parseNetworkKeyLine(lines),
-    certificates: observedCertificatesFromCase(lines),
+    certificate: observedCertificateFromCase(lines),
     statefulSet: parseStatefulSetLine(lines, pods),
     pods,
     podCreationError: lines.get('rejected') ?? '',
@@ -296,7 +296,7 @@ const statusReportFromCase = (
     membershipPendingReason: '',
     removalReason: of('removed') === undefined ? '' : of('removed') || 'removed by entry 77',
     members: reportedVoters > 0 ? others : raft,
-    certificates: loadedCertificatesFromCase(lines),
+    certificate: loadedCertificateFromCase(lines),
     announcesPerSecond: Number(parseTokensByPodOrdinal(lines.get('load') ?? '').get(ordinal)?.[0]?.key ?? 0),
     announceCount: share > 0 ? 1000 : 0,
     privateIpAnnounceCount: share * 1000,
@@ -400,8 +400,6 @@ const parseStatefulSetLine = (
     replicasWhenNotHibernated: Number(of('size') ?? replicas),
     hasMulticastSidecar: of('multicast') !== undefined,
     clientTlsMode: (of('tls') ?? 'off') as TlsMode,
-    replicaTlsMode: (of('replica-tls') ?? 'off') as TlsMode,
-    replicaTlsSecretName: of('replica-tls') === undefined ? '' : 'inner',
     podTemplateRevision: revision === 'unknown' ? '' : revision,
     isTerminating: false,
   }
@@ -446,24 +444,20 @@ const parseMulticastLine = (lines: CaseLinesByKeyword): ObservedCluster['multica
   }
 }
 
-const observedCertificatesFromCase = (lines: CaseLinesByKeyword): ObservedCluster['certificates'] => {
+const observedCertificateFromCase = (lines: CaseLinesByKeyword): ObservedCluster['certificate'] => {
   const spec = withSpecDefaults(parseSpecLine(lines.get('spec') ?? ''), '')
   const all = parseTokens(lines.get('certificates') ?? '')
-  return requiredCertificates(TEST_CLUSTER_NAME, spec).map((required) => ({
-    ...required,
-    error: all.find((w) => w.key === required.purpose)?.value ?? '',
-  }))
+  const required = requiredCertificate(TEST_CLUSTER_NAME, spec)
+  return required && { ...required, error: all.find((w) => w.key === 'tls')?.value ?? '' }
 }
 
 /** Parses a test case's `certificates` line into the certificate state that every replica reports. */
-const loadedCertificatesFromCase = (lines: CaseLinesByKeyword): ReplicaStatusReport['certificates'] => {
+const loadedCertificateFromCase = (lines: CaseLinesByKeyword): ReplicaStatusReport['certificate'] => {
   const all = parseTokens(lines.get('certificates') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const expires = of('expires')
-  if (expires === undefined) return []
-  return [
-    { purpose: 'tls', expiresAtMs: CASE_START_EPOCH_MS + parseDurationMs(expires), error: of('error') ?? '' },
-  ]
+  if (expires === undefined) return null
+  return { expiresAtMs: CASE_START_EPOCH_MS + parseDurationMs(expires), error: of('error') ?? '' }
 }
 
 /**
@@ -520,9 +514,7 @@ const formatStep = (step: ReconcileStep): string => {
       const d = v as OwnedObjectDecisions
       const lead =
         d.serviceTargetPodOrdinals.length === 0 ? '' : ` targets=${d.serviceTargetPodOrdinals.join(',')}`
-      const modes = [`tls=${d.clientTlsMode}`, `replicaTls=${d.replicaTlsMode}`].filter(
-        (mode) => !mode.endsWith('=off'),
-      )
+      const modes = d.clientTlsMode === 'off' ? [] : [`tls=${d.clientTlsMode}`]
       const more = [lead, ...(d.hasMulticastSidecar ? ['multicast'] : []), ...modes].join(' ')
       return `bootstrap=${d.bootstrapMode} size=${d.replicasWhenNotHibernated}${kind === 'apply' ? ` replicas=${d.statefulSetReplicas}` : ''}${more}`
     }

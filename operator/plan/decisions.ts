@@ -7,7 +7,7 @@ import { withSpecDefaults } from '../api/defaults.ts'
 import type { BootstrapMode, ObservedCluster } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
-import { certificatesAllowPodStart, decidePodTlsSettings } from './certificates.ts'
+import { certificatesAllowPodStart, decideTlsMode } from './certificates.ts'
 import { shouldAddMulticastSidecar } from './multicast.ts'
 
 /** The observed cluster state without `driftedObjects`, which is computed from this file's decisions. */
@@ -39,7 +39,7 @@ export const decideOwnedObjects = (observed: DecisionInput): OwnedObjectDecision
     replicasWhenNotHibernated,
     serviceTargetPodOrdinals: currentServiceTargetOrdinals(observed),
     hasMulticastSidecar: shouldAddMulticastSidecar(observed),
-    ...decidePodTlsSettings(observed),
+    clientTlsMode: decideTlsMode(observed),
     mayStartPods: isRestoreDoneOrNotNeeded(observed) && certificatesAllowPodStart(observed),
   }
 }

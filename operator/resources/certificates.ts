@@ -1,7 +1,6 @@
-// Builds a cluster's certificate Secrets and the volumes and flags that give them to pods. The tracker
-// watches the mounted files, so renewal needs no restart. Client-facing and replica TLS use separate CAs, so
-// a server certificate does not grant cluster membership. The CA key stays in the Secret and is never
-// mounted. The clock and the certificate issuer are passed in.
+// Builds a cluster's certificate Secret and the volume and flags that give it to pods. The tracker watches
+// the mounted files, so renewal needs no restart. The CA key stays in the Secret and is never mounted. The
+// clock and the certificate issuer are passed in.
 
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
@@ -11,7 +10,6 @@ import {
   ownedObjectMetadata,
 } from '../api/labels.ts'
 import { certificateSecretName, headlessServiceName, httpServiceName } from '../api/names.ts'
-import type { CertificatePurpose } from '../api/observed.ts'
 import type { TlsMode, TrackerCluster } from '../api/types.ts'
 import { formatRfc3339, nonCryptoHashHex, parseTimestampToEpochMs } from '../api/units.ts'
 
@@ -37,50 +35,28 @@ export type StoredCertificateSecret = {
  * is null.
  */
 export type IssueCertificate = (
-  purpose: CertificatePurpose,
   names: readonly string[],
   kept: StoredCertificateSecret | null,
 ) => IssuedCertificate
 
-const MOUNT_PATH_BY_PURPOSE = { tls: '/etc/skep-tls', 'replica-tls': '/etc/skep-replica-tls' } as const
-const CERTIFICATE_PURPOSES = ['tls', 'replica-tls'] as const
+const MOUNT = { name: 'tls', mountPath: '/etc/skep-tls', readOnly: true }
 
-/**
- * Returns the certificates that the spec requires, with the name of each one's Secret and whether the
- * operator generates it.
- */
-export const requiredCertificates = (
-  cluster: string,
-  s: SpecWithDefaults,
-): readonly {
-  readonly purpose: CertificatePurpose
-  readonly secretName: string
-  readonly isOperatorGenerated: boolean
-}[] =>
-  CERTIFICATE_PURPOSES.filter((purpose) => (purpose === 'tls' ? s.tls : s.replicaTls).mode !== 'off').map(
-    (purpose) => {
-      const { secretName } = purpose === 'tls' ? s.tls : s.replicaTls
-      return {
-        purpose,
-        secretName: secretName ?? certificateSecretName(cluster, purpose),
+/** The data entries that a certificate Secret must contain. */
+export const TLS_SECRET_ENTRIES = ['tls.crt', 'tls.key']
+
+/** Returns the certificate's Secret and whether the operator generates it, or null if TLS is off. */
+export const requiredCertificate = (cluster: string, { tls: { mode, secretName } }: SpecWithDefaults) =>
+  mode === 'off'
+    ? null
+    : {
+        secretName: secretName ?? certificateSecretName(cluster),
         isOperatorGenerated: secretName === undefined,
       }
-    },
-  )
 
-/** Returns the names of the data entries that a certificate Secret must contain. */
-export const requiredSecretEntriesOf = (purpose: CertificatePurpose): readonly string[] =>
-  purpose === 'tls' ? ['tls.crt', 'tls.key'] : ['ca.crt', 'tls.crt', 'tls.key']
-
-const subjectNamesOf = (
-  purpose: CertificatePurpose,
-  { metadata }: TrackerCluster,
-  s: SpecWithDefaults,
-): string[] => {
+const subjectNamesOf = ({ metadata }: TrackerCluster, s: SpecWithDefaults): string[] => {
   const { name, namespace } = metadata
   // This wildcard covers the DNS names of all pods, which replicas use to reach each other.
   const pods = `*.${headlessServiceName(name)}.${namespace}.svc`
-  if (purpose === 'replica-tls') return [pods]
   const service = `${httpServiceName(name)}.${namespace}.svc`
   return [
     ...s.tls.dnsNames,
@@ -93,37 +69,40 @@ const subjectNamesOf = (
 }
 
 /**
- * Returns the certificate Secrets that the operator generates. An existing certificate is reused unless its
+ * Returns the certificate Secret if the operator generates one. An existing certificate is reused unless its
  * host names changed or it is due for renewal.
  */
 export const buildCertificateSecrets = (
   resource: TrackerCluster,
   s: SpecWithDefaults,
-  kept: ReadonlyMap<string, StoredCertificateSecret>,
+  existing: StoredCertificateSecret | null,
   nowMs: number,
   generate: IssueCertificate,
-): KubeObject[] =>
-  requiredCertificates(resource.metadata.name, s)
-    .filter((c) => c.isOperatorGenerated)
-    .map(({ purpose, secretName }) => {
-      const names = subjectNamesOf(purpose, resource, s)
-      const namesHash = nonCryptoHashHex(names.join())
-      const existing = kept.get(secretName) ?? null
-      if (existing !== null && isCertificateCurrent(existing.secretObject, namesHash, nowMs))
-        return buildTlsSecret(
-          resource,
-          secretName,
-          existing.secretObject.metadata.annotations!,
-          existing.secretObject.data!,
-        )
-      const { caCertPem, caKeyPem, cert, key, renewAtMs } = generate(purpose, names, existing)
-      return buildTlsSecret(
+): KubeObject[] => {
+  const required = requiredCertificate(resource.metadata.name, s)
+  if (!required?.isOperatorGenerated) return []
+  const { secretName } = required
+  const names = subjectNamesOf(resource, s)
+  const namesHash = nonCryptoHashHex(names.join())
+  if (existing !== null && isCertificateCurrent(existing.secretObject, namesHash, nowMs))
+    return [
+      buildTlsSecret(
         resource,
         secretName,
-        { [CERT_HOSTS_HASH_ANNOTATION]: namesHash, [CERT_RENEWAL_TIME_ANNOTATION]: formatRfc3339(renewAtMs) },
-        { 'ca.crt': btoa(caCertPem), 'ca.key': btoa(caKeyPem), 'tls.crt': btoa(cert), 'tls.key': btoa(key) },
-      )
-    })
+        existing.secretObject.metadata.annotations!,
+        existing.secretObject.data!,
+      ),
+    ]
+  const { caCertPem, caKeyPem, cert, key, renewAtMs } = generate(names, existing)
+  return [
+    buildTlsSecret(
+      resource,
+      secretName,
+      { [CERT_HOSTS_HASH_ANNOTATION]: namesHash, [CERT_RENEWAL_TIME_ANNOTATION]: formatRfc3339(renewAtMs) },
+      { 'ca.crt': btoa(caCertPem), 'ca.key': btoa(caKeyPem), 'tls.crt': btoa(cert), 'tls.key': btoa(key) },
+    ),
+  ]
+}
 
 const isCertificateCurrent = (
   { metadata: { annotations = {} } }: KubeObject,
@@ -163,68 +142,46 @@ export const readCaFromSecret = (secretObject: KubeObject): StoredCertificateSec
  */
 export const trackerTlsFlags = (s: SpecWithDefaults): string[] => {
   const { mode, hsts } = s.tls
-  const [tls, replica] = [MOUNT_PATH_BY_PURPOSE.tls, MOUNT_PATH_BY_PURPOSE['replica-tls']]
+  if (mode === 'off') return []
   return [
-    ...(mode === 'off'
-      ? []
-      : [`${TLS_MODE_FLAG_PREFIX}${mode}`, `--tls-cert=${tls}/tls.crt`, `--tls-key=${tls}/tls.key`]),
-    ...(mode === 'off' || !hsts ? [] : ['--hsts']),
-    ...(s.replicaTls.mode === 'off'
-      ? []
-      : [
-          `${REPLICA_TLS_MODE_FLAG_PREFIX}${s.replicaTls.mode}`,
-          `--replica-tls-cert=${replica}/tls.crt`,
-          `--replica-tls-key=${replica}/tls.key`,
-          `--replica-tls-ca=${replica}/ca.crt`,
-        ]),
+    `${TLS_MODE_FLAG_PREFIX}${mode}`,
+    `--tls-cert=${SERVER_CERTIFICATE_PATH}`,
+    `--tls-key=${MOUNT.mountPath}/tls.key`,
+    ...(hsts ? ['--hsts'] : []),
   ]
 }
 
 const TLS_MODE_FLAG_PREFIX = '--tls='
-const REPLICA_TLS_MODE_FLAG_PREFIX = '--replica-tls='
 
-/** Returns the TLS modes set by a pod template's arguments. */
-export const parseTlsModesFromArgs = (
-  args: readonly string[],
-): { readonly clientTlsMode: TlsMode; readonly replicaTlsMode: TlsMode } => {
-  const of = (flag: string): TlsMode =>
-    (args.find((arg) => arg.startsWith(flag))?.slice(flag.length) ?? 'off') as TlsMode
-  return { clientTlsMode: of(TLS_MODE_FLAG_PREFIX), replicaTlsMode: of(REPLICA_TLS_MODE_FLAG_PREFIX) }
+/** Returns the TLS mode set by a pod template's arguments. */
+export const parseTlsModeFromArgs = (args: readonly string[]): TlsMode =>
+  (args.find((arg) => arg.startsWith(TLS_MODE_FLAG_PREFIX))?.slice(TLS_MODE_FLAG_PREFIX.length) ??
+    'off') as TlsMode
+
+export const certificateVolumes = (
+  cluster: string,
+  s: SpecWithDefaults,
+  entries = TLS_SECRET_ENTRIES,
+): object[] => {
+  const required = requiredCertificate(cluster, s)
+  if (required === null) return []
+  const items = entries.map((entry) => ({ key: entry, path: entry }))
+  // Make the Secret's files readable only by their owner and the pod's fsGroup.
+  return [{ name: MOUNT.name, secret: { secretName: required.secretName, defaultMode: 0o440, items } }]
 }
 
-export const certificateVolumes = (cluster: string, s: SpecWithDefaults): object[] =>
-  requiredCertificates(cluster, s).map(({ purpose, secretName }) => ({
-    name: purpose,
-    secret: {
-      secretName,
-      // Make the Secret's files readable only by their owner and the pod's fsGroup.
-      defaultMode: 0o440,
-      items: requiredSecretEntriesOf(purpose).map((entry) => ({ key: entry, path: entry })),
-    },
-  }))
-
-export const certificateMounts = (s: SpecWithDefaults): object[] =>
-  requiredCertificates('', s).map(({ purpose }) => ({
-    name: purpose,
-    mountPath: MOUNT_PATH_BY_PURPOSE[purpose],
-    readOnly: true,
-  }))
+export const certificateMounts = (s: SpecWithDefaults): object[] => (s.tls.mode === 'off' ? [] : [MOUNT])
 
 /** A volume and its mount. */
 export type VolumeAndMount = { readonly volume: object; readonly mount: object }
 
-export const SERVER_CERTIFICATE_PATH = `${MOUNT_PATH_BY_PURPOSE.tls}/tls.crt`
+export const SERVER_CERTIFICATE_PATH = `${MOUNT.mountPath}/tls.crt`
 
 /**
  * Returns a volume with the server certificate but not its key, for clients of the replicas. Returns null if
  * TLS is off.
  */
 export const serverCertificateOnlyVolume = (cluster: string, s: SpecWithDefaults): VolumeAndMount | null => {
-  const found = requiredCertificates(cluster, s).find((c) => c.purpose === 'tls')
-  if (found === undefined) return null
-  const items = [{ key: 'tls.crt', path: 'tls.crt' }]
-  return {
-    volume: { name: 'tls', secret: { secretName: found.secretName, defaultMode: 0o440, items } },
-    mount: { name: 'tls', mountPath: MOUNT_PATH_BY_PURPOSE.tls, readOnly: true },
-  }
+  const [volume] = certificateVolumes(cluster, s, ['tls.crt'])
+  return volume === undefined ? null : { volume, mount: MOUNT }
 }

@@ -30,8 +30,8 @@ export type StateToPreserve = {
   readonly volumeClaimTemplate: VolumeSizeAndClass | null
   /** The operator-generated network keys, or null if there are none yet. */
   readonly networkKeys: StoredNetworkKeys | null
-  /** Operator-generated certificates by Secret name. */
-  readonly certificatesBySecretName: ReadonlyMap<string, StoredCertificateSecret>
+  /** The operator-generated certificate, if there is one. */
+  readonly certificate: StoredCertificateSecret | null
 }
 
 /**
@@ -62,12 +62,12 @@ export const buildDesiredObjects = (
   return [
     buildReplicaConfigMap(resource, s, decisions),
     ...(s.networkKey.secretName === undefined ? [buildNetworkKeySecret(resource, keys())] : []),
-    // Build the certificate Secrets for the TLS modes that the spec requests, not those in effect, because
-    // TLS is rolled out only after these Secrets exist.
+    // Build the certificate Secret for the TLS mode that the spec requests, not the one in effect, because
+    // TLS is rolled out only after the Secret exists.
     ...buildCertificateSecrets(
       resource,
       requested,
-      existing.certificatesBySecretName,
+      existing.certificate,
       generate.nowMs(),
       generate.issueCertificate,
     ),

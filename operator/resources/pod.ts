@@ -18,7 +18,6 @@ import {
   configMapName,
   HEALTH_PROBE_PORT,
   networkKeySecretName,
-  REPLICA_TLS_PORT,
   REPLICA_TO_REPLICA_PORT,
   serviceAccountName,
 } from '../api/names.ts'
@@ -161,9 +160,6 @@ const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object
         ? [{ name: 'health', containerPort: HEALTH_PROBE_PORT, protocol: 'TCP' }]
         : []),
       { name: 'replica', containerPort: REPLICA_TO_REPLICA_PORT, protocol: 'TCP' },
-      ...(s.replicaTls.mode === 'off'
-        ? []
-        : [{ name: 'replica-tls', containerPort: REPLICA_TLS_PORT, protocol: 'TCP' }]),
       { name: 'control', containerPort: CONTROL_API_PORT, protocol: 'TCP' },
     ],
     resources: containerResources(s),

@@ -27,15 +27,15 @@ const NOW_MS = Date.parse('2026-01-03T12:00:00Z')
 const NO_EXISTING_STATE: StateToPreserve = {
   volumeClaimTemplate: null,
   networkKeys: null,
-  certificatesBySecretName: new Map(),
+  certificate: null,
 }
 /**
- * Fake key and certificate generators. A fake certificate contains the purpose and names it was issued for.
+ * Fake key and certificate generators. A fake certificate contains the names it was issued for.
  */
 const FAKE_SECRET_GENERATORS: SecretGenerators = {
   generateNetworkKey: () => 'k'.repeat(64),
-  issueCertificate: (purpose, names, stored) => ({
-    caCertPem: stored?.caCertPem ?? `authority of ${purpose}`,
+  issueCertificate: (names, stored) => ({
+    caCertPem: stored?.caCertPem ?? 'authority of tls',
     caKeyPem: stored?.caKeyPem ?? 'its key',
     cert: names.join(' '),
     key: 'a key',
@@ -69,9 +69,6 @@ const objectDecisionsFromTestCase = (c: Case): OwnedObjectDecisions => {
       .map(Number),
     hasMulticastSidecar: c.input.includes('"multicast"'),
     clientTlsMode: withSpecDefaults(specFromTestCase(c), '').tls.mode,
-    replicaTlsMode: withSpecDefaults(specFromTestCase(c), '').replicaTls.mode,
-    replicaTlsSecretName:
-      withSpecDefaults(specFromTestCase(c), '').replicaTls.secretName ?? 'demo-replica-tls',
     mayStartPods: c.options.get('start') !== 'no',
   }
 }
@@ -162,8 +159,6 @@ test('the pod template depends on tracker options such as keepalive, but not on 
       serviceTargetPodOrdinals: [],
       hasMulticastSidecar: false,
       clientTlsMode: 'off',
-      replicaTlsMode: 'off',
-      replicaTlsSecretName: '',
       mayStartPods: true,
       ...decisions,
     } as const
@@ -199,8 +194,6 @@ test('an existing volume claim template is never changed', () => {
     serviceTargetPodOrdinals: [],
     hasMulticastSidecar: false,
     clientTlsMode: 'off',
-    replicaTlsMode: 'off',
-    replicaTlsSecretName: '',
     mayStartPods: true,
   }
   const before = buildDesiredObjects(
@@ -244,8 +237,6 @@ test('network keys round-trip through a Secret and do not affect its hash annota
         serviceTargetPodOrdinals: [],
         hasMulticastSidecar: false,
         clientTlsMode: 'off',
-        replicaTlsMode: 'off',
-        replicaTlsSecretName: '',
         mayStartPods: true,
       },
       { ...NO_EXISTING_STATE, networkKeys: k },

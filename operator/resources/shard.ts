@@ -13,7 +13,7 @@ import {
 } from '../api/labels.ts'
 import { networkKeySecretName, shardClusterName } from '../api/names.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
-import { requiredCertificates } from './certificates.ts'
+import { requiredCertificate } from './certificates.ts'
 import { withHashAnnotation } from './objects.ts'
 
 /** Annotations that apply to all shards. A recovery is requested on the shard that needs it. */
@@ -27,14 +27,10 @@ const INHERITED_ANNOTATIONS: readonly string[] = [
 export const shardSpecOf = ({ metadata, spec }: TrackerCluster): TrackerClusterSpec => {
   const s = withSpecDefaults(spec, '')
   const { shards: _shards, restoreFrom: _restoreFrom, ...inherited } = spec
-  const certificates = requiredCertificates(metadata.name, s).map(({ purpose, secretName }) =>
-    purpose === 'tls'
-      ? ['tls', { mode: s.tls.mode, hsts: s.tls.hsts, secretName }]
-      : ['replicaTls', { mode: s.replicaTls.mode, secretName }],
-  )
+  const secretName = requiredCertificate(metadata.name, s)?.secretName
   return {
     ...inherited,
-    ...Object.fromEntries(certificates),
+    ...(secretName && { tls: { mode: s.tls.mode, hsts: s.tls.hsts, secretName } }),
     networkKey: {
       key: s.networkKey.key,
       secretName: s.networkKey.secretName ?? networkKeySecretName(metadata.name),

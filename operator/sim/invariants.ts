@@ -5,9 +5,8 @@ import type { KubeObject, MembershipRequestOutcome } from '../api/clients.ts'
 import { POD_NAME_LABEL } from '../api/labels.ts'
 import { parseOrdinalSuffix } from '../api/names.ts'
 import type { ReconcilePlan } from '../api/steps.ts'
-import type { TlsMode, TrackerClusterStatus } from '../api/types.ts'
+import type { TrackerClusterStatus } from '../api/types.ts'
 import { majorityOf } from '../api/units.ts'
-import { parseTlsModesFromArgs } from '../resources/certificates.ts'
 import type { ApiServer } from './api-server.ts'
 import type { RaftGroup } from './raft-group.ts'
 
@@ -63,29 +62,17 @@ export class InvariantChecker {
     else this.quorumLostSinceMs ??= this.nowMs()
     if (raftGroup.invariantViolation !== null) this.reportViolation(raftGroup.invariantViolation)
     if (this.wasClusterDeleted) return
-    // Removed, draining and unreachable replicas are exempt from the network key and TLS compatibility checks
-    // below.
+    // Removed, draining and unreachable replicas are exempt from the network key check below.
     const communicating = [...raftGroup.processesByPodUid.values()].filter(
       (p) =>
         p.isReachable &&
         !p.isDraining &&
         !raftGroup.removedMemberIds.has(raftGroup.diskOf(p)?.memberID ?? ''),
     )
-    const modes = new Map(communicating.map(({ podName }) => [this.replicaTlsModeOfPod(podName), podName]))
-    const [key, certificate] = [modes.get('off'), modes.get('required')]
-    if (key !== undefined && certificate !== undefined)
-      this.reportViolation(
-        `pod ${key} has replica TLS off and cannot talk to pod ${certificate}, which requires it`,
-      )
     for (const { podName, networkKeys } of communicating)
       for (const other of communicating)
         if (networkKeys.keyIds[0] !== undefined && !other.networkKeys.keyIds.includes(networkKeys.keyIds[0]))
           this.reportViolation(`${other.podName} does not know the network key that ${podName} uses`)
-  }
-
-  private replicaTlsModeOfPod(pod: string): TlsMode {
-    const { args = [] } = (this.apiServer.get('Pod', 'n', pod)?.spec ?? {}) as { args?: readonly string[] }
-    return parseTlsModesFromArgs(args).replicaTlsMode
   }
 
   private get clusterStatus(): TrackerClusterStatus {

@@ -63,7 +63,7 @@ export class SimulatedOperator {
           40,
           'k',
         ),
-      issueCertificate: (_purpose, names, kept) => ({
+      issueCertificate: (names, kept) => ({
         caCertPem: kept?.caCertPem ?? 'authority',
         caKeyPem: kept?.caKeyPem ?? 'key',
         cert: names.join(),

@@ -447,7 +447,7 @@ export class RaftGroup {
       removalReason: removed ? 'removed' : '',
       members:
         joined && !removed ? this.members.map((m) => this.reportedStateOfMember(m, isLeader, nowMs)) : [],
-      certificates: [],
+      certificate: null,
       announcesPerSecond: 0,
       announceCount: 0,
       privateIpAnnounceCount: 0,

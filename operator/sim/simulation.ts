@@ -376,7 +376,7 @@ export class Simulation {
       () => this.updateSpec({ paused: random.chance(0.3) }, {}),
       () => this.updateSpec({ storage: { retention: random.pick(['Retain', 'Delete']) } }, {}),
       () => this.updateSpec({ multicast: { enabled: random.chance(0.5) } }, {}),
-      () => this.updateSpec({ replicaTls: { mode: random.pick(['off', 'optional', 'required']) } }, {}),
+      () => this.updateSpec({ tls: { mode: random.pick(['off', 'optional', 'required']) } }, {}),
     ]
     random.pick(changes)()
   }

@@ -139,10 +139,8 @@ function specProperties(crd: Record<string, unknown>): Schema {
   spec.allowPrivate = { ...spec.allowPrivate, type: ['string', 'boolean', 'null'], enum: undefined }
   spec.allowPrivate = { ...spec.allowPrivate, enum: ['auto', 'on', 'off', true, false, null] }
   for (const field of ['passkeys', 'tickets']) spec[field] = schemaOrFalse(spec[field]!)
-  for (const field of ['tls', 'replicaTls']) {
-    const tls = spec[field]!.properties as Record<string, Schema>
-    tls.mode = schemaOrFalse(tls.mode!)
-  }
+  const tls = spec.tls!.properties as Record<string, Schema>
+  tls.mode = schemaOrFalse(tls.mode!)
   return spec
 }
 

@@ -323,7 +323,6 @@ test('multi-replica options are validated, and a single replica needs none of th
   assert.deepEqual(parsed.initialMembers[1], { name: 'r1', address: '[fd00::1]:5560' })
   assert.deepEqual([parsed.requestTimeoutMs, advertisedReplicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
   assert.equal(configFromFlags('--request-timeout', '5s', '--keepalive', '100ms').requestTimeoutMs, 5000)
-  const certified = ['--replica-tls-cert', 'c', '--replica-tls-key', 'k', '--replica-tls-ca', 'a']
   const cases: [string[], RegExp][] = [
     [[three], /--initial-members needs --network-key-file, because all replicas share one key/],
     [[three, '--name', 'r9', '--network-key-file', 'k'], /must include this replica \(--name r9\)/],
@@ -332,10 +331,6 @@ test('multi-replica options are validated, and a single replica needs none of th
     [['--initial-members', 'r0=h'], /it must be 0 to 64 replicas such as/],
     [['--join', 'h:5560', '--network-key-file', 'k'], /--join needs --replica-address/],
     [['--join', 'h:0'], /it must be 0 to 64 hosts with ports/],
-    [['--replica-tls-cert', 'c'], /--replica-tls-cert needs --replica-tls-key/],
-    [['--replica-tls', 'required'], /--replica-tls required needs --replica-tls-cert/],
-    [[...certified, '--tls-cert', 'c', '--tls-key', 'k'], /--replica-tls-cert and --tls-cert are both c/],
-    [[...certified, '--replica-tls-port', '5560'], /--replica-port and --replica-tls-port are both 5560/],
   ]
   for (const [args, expected] of cases)
     assert.throws(

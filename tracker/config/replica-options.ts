@@ -33,11 +33,6 @@ export const REPLICA_OPTIONS: OptionDefinitions<
   | 'replicaPort'
   | 'replicaHost'
   | 'replicaAddress'
-  | 'replicaTlsCertFile'
-  | 'replicaTlsKeyFile'
-  | 'replicaTlsCaFile'
-  | 'replicaTls'
-  | 'replicaTlsPort'
   | 'learner'
   | 'maxVoters'
   | 'raiseClusterVersionAfterMs'
@@ -129,44 +124,6 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     defaultText: 'its address in --initial-members, or else --replica-host and --replica-port',
     description:
       'Address that this replica advertises to the others. Host names are resolved for each connection.',
-  },
-  replicaTlsCertFile: {
-    flag: 'replica-tls-cert',
-    group: 'replicas',
-    type: OPTIONAL_FILE,
-    default: null,
-    description:
-      'PEM file with the certificate for traffic between replicas. It must be issued for --name; do not use the public certificate. Reloaded on change.',
-  },
-  replicaTlsKeyFile: {
-    flag: 'replica-tls-key',
-    group: 'replicas',
-    type: OPTIONAL_FILE,
-    default: null,
-    description: 'PEM file with the private key for --replica-tls-cert. Reloaded on change.',
-  },
-  replicaTlsCaFile: {
-    flag: 'replica-tls-ca',
-    group: 'replicas',
-    type: OPTIONAL_FILE,
-    default: null,
-    description: 'PEM file with the CAs that issue replica certificates. Reloaded on change.',
-  },
-  replicaTls: {
-    flag: 'replica-tls',
-    group: 'replicas',
-    type: choiceOption('optional', 'required'),
-    default: 'optional',
-    description:
-      'Authentication between replicas: optional uses the network key on --replica-port and certificates on --replica-tls-port, and required uses certificates on both.',
-  },
-  replicaTlsPort: {
-    flag: 'replica-tls-port',
-    group: 'replicas',
-    type: PORT,
-    default: 5561,
-    description:
-      'TCP port for replicas that authenticate with certificates. Opened only with --replica-tls-cert.',
   },
   learner: {
     flag: 'learner',

@@ -21,11 +21,6 @@ export type TrackerConfig = {
   readonly replicaPort: number
   readonly replicaHost: string
   readonly replicaAddress: string | null
-  readonly replicaTlsCertFile: string | null
-  readonly replicaTlsKeyFile: string | null
-  readonly replicaTlsCaFile: string | null
-  readonly replicaTls: 'optional' | 'required'
-  readonly replicaTlsPort: number
   readonly initialMembers: readonly NamedMemberAddress[]
   readonly join: readonly string[]
   readonly peersFile: string | null

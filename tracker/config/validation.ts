@@ -5,14 +5,7 @@ import type { TrackerConfig } from './types.ts'
 
 /** Returns a message for the first conflict between options, or null if there is none. */
 export function optionConflictError(config: TrackerConfig): string | null {
-  const checks = [
-    valueConflictError,
-    portConflictError,
-    tlsError,
-    membershipOptionsError,
-    shardOptionsError,
-    replicaTlsError,
-  ]
+  const checks = [valueConflictError, portConflictError, tlsError, membershipOptionsError, shardOptionsError]
   return checks.reduce<string | null>((found, next) => found ?? next(config), null)
 }
 
@@ -29,8 +22,7 @@ function valueConflictError(config: TrackerConfig): string | null {
 
 function portConflictError(config: TrackerConfig): string | null {
   const usedPorts = new Map<number, string>()
-  for (const key of ['httpPort', 'controlPort', 'replicaPort', 'replicaTlsPort', 'healthPort'] as const) {
-    if (key === 'replicaTlsPort' && config.replicaTlsCertFile === null) continue
+  for (const key of ['httpPort', 'controlPort', 'replicaPort', 'healthPort'] as const) {
     // The default health port never conflicts: it is not opened if another listener uses the same port.
     if (key === 'healthPort' && config.healthPort === OPTIONS.healthPort.default) continue
     const { flag } = OPTIONS[key]
@@ -98,17 +90,4 @@ function shardOptionsError(config: TrackerConfig): string | null {
   if (!isMultiReplica(config))
     return `--shard ${shard} needs --initial-members or --join, which open the replica port; a shard of one replica lists only itself`
   return restoreFrom === null ? null : '--restore-from works only on shard 0; add the other shards afterwards'
-}
-
-function replicaTlsError(config: TrackerConfig): string | null {
-  const keys = ['replicaTlsCertFile', 'replicaTlsKeyFile', 'replicaTlsCaFile'] as const
-  const provided = keys.filter((key) => config[key] !== null)
-  const missing = keys.find((key) => config[key] === null)
-  if (provided.length > 0 && missing !== undefined)
-    return `--${OPTIONS[provided[0]!].flag} needs --${OPTIONS[missing].flag}: TLS between replicas requires a certificate, its key and a CA`
-  if (config.tlsCertFile !== null && config.tlsCertFile === config.replicaTlsCertFile)
-    return `--replica-tls-cert and --tls-cert are both ${config.tlsCertFile}; the public certificate must not be used between replicas`
-  if (provided.length === 0 && config.replicaTls === 'required')
-    return '--replica-tls required needs --replica-tls-cert, --replica-tls-key and --replica-tls-ca'
-  return null
 }

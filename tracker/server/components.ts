@@ -11,7 +11,6 @@ import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation
 import { createEventFd, type UdpWorkers } from '../frontend/udp/start.ts'
 import { parseMemberAddress } from '../replica/directory/directory.ts'
 import type { ClusterOptions } from '../replica/thread/common/messages.ts'
-import type { CertificatePems } from '../replica/transport/auth/certificates.ts'
 import { allocateForwardQueues } from '../shard/forward/queue.ts'
 import { ShardChannels } from '../shard/transport/channels.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../swarm/credentials/connection-id.ts'
@@ -145,7 +144,6 @@ export const clusterOptionsOf = (
   config: TrackerConfig,
   networkKeys: readonly string[],
   seedAddresses: readonly string[] | null,
-  pem: CertificatePems | null,
 ): ClusterOptions | null =>
   !isMultiReplica(config)
     ? null
@@ -159,10 +157,6 @@ export const clusterOptionsOf = (
         allowFaultInjection: config.allowFaults,
         networkKeys,
         seedAddresses,
-        certificates:
-          pem === null
-            ? null
-            : { pem, port: config.replicaTlsPort, isCertificateRequired: config.replicaTls === 'required' },
         autoPromote: true,
       }
 

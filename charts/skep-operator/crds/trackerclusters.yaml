@@ -489,27 +489,6 @@ spec:
                     - rule: "!self.hsts || (has(self.mode) ? self.mode != 'off' : has(self.secretName))"
                       message: "spec.tls.hsts requires TLS: it would lock browsers out while spec.tls.mode is off"
                       fieldPath: .hsts
-                replicaTls:
-                  description: Mutual TLS between replicas, as an alternative to authentication with the network key.
-                  type: object
-                  properties:
-                    mode:
-                      description: 'Replica TLS mode: "optional" (replicas authenticate with a certificate or the network key),
-                        "required" (with a certificate only) or "off". Quote "off", or YAML parses it as a
-                        boolean. A change between "off" and "required" goes through "optional" and takes two
-                        rolling updates. Defaults to "optional" if secretName is set, and to "off" otherwise.'
-                      type: string
-                      enum:
-                        - "off"
-                        - optional
-                        - required
-                    secretName:
-                      description: Name of a Secret in the same namespace with ca.crt, tls.crt and tls.key. The certificate must be
-                        valid for *.<name>-replicas.<namespace>.svc. If unset, the operator creates and renews
-                        the Secret <name>-replica-tls.
-                      type: string
-                      pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
-                      maxLength: 253
                 passkeys:
                   description: 'Whether clients need a passkey: "off" (passkeys are ignored), "optional" (an invalid passkey is
                     rejected) or "required". Quote "off", or YAML parses it as a boolean. If unset, the value
@@ -607,8 +586,7 @@ spec:
                         'max-voters', 'prefer-highest', 'keepalive', 'missed', 'consistency', 'data-dir',
                         'network-key-file', 'purge-on-stop', 'memory', 'allow-private', 'allow-private-ips',
                         'tickets', 'passkeys', 'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts',
-                        'replica-tls', 'replica-tls-port', 'replica-tls-cert', 'replica-tls-key',
-                        'replica-tls-ca', 'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
+                        'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
                       message: spec.options contains an option that the operator manages; most such options have their own spec
                         field
                 purgeOnDelete:
@@ -860,11 +838,6 @@ spec:
                   message: "spec.topologySpread.nodes cannot be Off with spec.multicast: replicas on the same node would need
                     the same ports"
                   fieldPath: .topologySpread.nodes
-                - rule: "!has(self.tls) || !has(self.tls.secretName) || !has(self.replicaTls) ||
-                    !has(self.replicaTls.secretName) || self.tls.secretName != self.replicaTls.secretName"
-                  message: "spec.replicaTls.secretName must differ from spec.tls.secretName: otherwise a client-facing
-                    certificate could authenticate as a replica"
-                  fieldPath: .replicaTls.secretName
               default:
                 replicas: 3
                 maxVoters: 5

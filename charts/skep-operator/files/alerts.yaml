@@ -44,7 +44,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A certificate of {{ $labels.pod }} ({{ $labels.use }}) expires in {{ $value | humanizeDuration }}
+          summary: The certificate of {{ $labels.pod }} expires in {{ $value | humanizeDuration }}
           description: The certificate has not been renewed. After it expires, clients that verify certificates cannot announce, and replicas that require mutual TLS cannot connect to each other.
           runbook_url: RUNBOOKS#skepcertificateexpiring
       - alert: SkepCertificateUnusable
@@ -53,7 +53,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} cannot use the new certificate ({{ $labels.use }})"
+          summary: "{{ $labels.pod }} cannot use the new certificate"
           description: The previous certificate stays in use until it expires. The replica's status reports what is wrong with the files.
           runbook_url: RUNBOOKS#skepcertificateunusable
       - alert: SkepTableAlmostFull

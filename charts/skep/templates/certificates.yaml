@@ -3,16 +3,8 @@ Certificates that cert-manager issues and renews. Replicas reload the Secret wit
 operator issues the certificates, because a template would regenerate them on every upgrade.
 */ -}}
 {{- define "skep.certificate" -}}{{ include "skep.cluster" . }}-certificate{{- end -}}
-{{- define "skep.replicaCertificate" -}}{{ include "skep.cluster" . }}-replica-certificate{{- end -}}
-{{- define "skep.certificateMeta" -}}
-namespace: {{ .Release.Namespace }}
-labels:
-  app.kubernetes.io/name: skep
-  app.kubernetes.io/instance: {{ include "skep.cluster" . }}
-  {{- include "skep.commonLabels" . | nindent 2 }}
-{{- end -}}
 {{- with .Values.certManager }}
-{{- if and (or .issuerRef .replicaIssuerRef) (not $.Values.cluster.create) }}
+{{- if and .issuerRef (not $.Values.cluster.create) }}
 {{- fail "certManager requires this release's cluster: set cluster.create" }}
 {{- end }}
 {{- if .issuerRef }}
@@ -20,7 +12,11 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ include "skep.certificate" $ }}
-  {{- include "skep.certificateMeta" $ | nindent 2 }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    app.kubernetes.io/name: skep
+    app.kubernetes.io/instance: {{ include "skep.cluster" $ }}
+    {{- include "skep.commonLabels" $ | nindent 4 }}
 spec:
   secretName: {{ include "skep.certificate" $ }}
   issuerRef:
@@ -28,27 +24,6 @@ spec:
   {{- if not .dnsNames }}{{ fail "certManager.dnsNames: list the host names that clients use to reach the tracker" }}{{ end }}
   dnsNames:
     {{- toYaml .dnsNames | nindent 4 }}
-  privateKey:
-    algorithm: ECDSA
-    rotationPolicy: Always
-{{- end }}
-{{- if .replicaIssuerRef }}
-{{- if eq (toJson .issuerRef) (toJson .replicaIssuerRef) }}
-{{- fail "certManager.replicaIssuerRef must differ from issuerRef: otherwise a client-facing certificate could authenticate as a replica" }}
-{{- end }}
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: {{ include "skep.replicaCertificate" $ }}
-  {{- include "skep.certificateMeta" $ | nindent 2 }}
-spec:
-  secretName: {{ include "skep.replicaCertificate" $ }}
-  issuerRef:
-    {{- toYaml .replicaIssuerRef | nindent 4 }}
-  dnsNames:
-    - {{ printf "*.%s-replicas.%s.svc" (include "skep.cluster" $) $.Release.Namespace | quote }}
-  usages: [server auth, client auth]
   privateKey:
     algorithm: ECDSA
     rotationPolicy: Always

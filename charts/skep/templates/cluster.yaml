@@ -30,17 +30,13 @@ that the CRD defaults apply. An empty denyNetworks list is kept, because omittin
 {{- range list "passkeys" "tickets" }}
 {{- if kindIs "bool" (get $spec .) }}{{ $_ := set $spec . "off" }}{{ end }}
 {{- end }}
-{{- range compact (list $spec.tls $spec.replicaTls) }}
+{{- with $spec.tls }}
 {{- if kindIs "bool" .mode }}{{ $_ := set . "mode" "off" }}{{ end }}
 {{- end }}
 {{- /* The operator treats a Secret from cert-manager like any user-provided Secret. */ -}}
 {{- if .Values.certManager.issuerRef }}
 {{- if ($spec.tls).secretName }}{{ fail "certManager.issuerRef and cluster.tls.secretName are mutually exclusive: set only one of them" }}{{ end }}
 {{- $_ := set $spec "tls" (mergeOverwrite (dict "secretName" (include "skep.certificate" .)) ($spec.tls | default dict)) }}
-{{- end }}
-{{- if .Values.certManager.replicaIssuerRef }}
-{{- if ($spec.replicaTls).secretName }}{{ fail "certManager.replicaIssuerRef and cluster.replicaTls.secretName are mutually exclusive: set only one of them" }}{{ end }}
-{{- $_ := set $spec "replicaTls" (mergeOverwrite (dict "secretName" (include "skep.replicaCertificate" .)) ($spec.replicaTls | default dict)) }}
 {{- end }}
 {{- $security := dict "securityContext" (include "skep.customPodSecurity" . | fromYaml) "containerSecurityContext" .Values.containerSecurityContext }}
 {{- range $field, $value := $security }}

@@ -44,8 +44,6 @@ spec:
     - ports:
         - protocol: TCP
           port: 5560
-        - protocol: TCP
-          port: 5561
       {{- if not $open }}
       from:
         {{- range $nodes }}
@@ -94,8 +92,6 @@ spec:
     - ports:
         - protocol: TCP
           port: 5560
-        - protocol: TCP
-          port: 5561
         - protocol: TCP
           port: 8169
       {{- if not $open }}

@@ -1,7 +1,6 @@
-// Scenarios for credentials and access control under load. Replicas switch from the network key to
-// certificates and back, certificates are renewed, and the passkey signing key is rotated. No request may
-// fail during a rotation. A second scenario tests denied networks. Rotations are verified from the client
-// side, not from the operator's status.
+// Scenarios for credentials and access control under load. TLS is turned on, its certificate is renewed, and
+// the passkey signing key is rotated. No request may fail during a rotation. A second scenario tests denied
+// networks. Rotations are verified from the client side, not from the operator's status.
 
 import { X509Certificate } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -103,11 +102,10 @@ async function rotateWithoutErrors(
   if (row.unanswered > 0) throw new Error(`${what}: ${row.unanswered} UDP announces got no response`)
 }
 
-/** Marks the certificates as due for renewal, which makes the operator renew them. */
+/** Marks the certificate as due for renewal, which makes the operator renew it. */
 const forceCertificateRenewal = async (context: ScenarioContext): Promise<void> => {
   const annotations = { 'skep.dev/renew-after': '2026-01-01T00:00:00Z' }
-  for (const name of [`${CLUSTER_NAME}-tls`, `${CLUSTER_NAME}-replica-tls`])
-    await context.target.api.patch('secrets', NAMESPACE, name, { metadata: { annotations } })
+  await context.target.api.patch('secrets', NAMESPACE, `${CLUSTER_NAME}-tls`, { metadata: { annotations } })
 }
 
 const waitForNewCertificate = (context: ScenarioContext, users: HttpsUsers, before: string): Promise<void> =>
@@ -155,21 +153,20 @@ export const deniedScenario: Scenario = {
 
 export const certificatesScenario: Scenario = {
   name: 'certificates',
-  what: 'replicas switch to certificates; a certificate and the passkey signing key are replaced without client errors',
+  what: 'TLS is turned on; a certificate and the passkey signing key are replaced without client errors',
   inDefaultTier: false,
   needsTestCluster: true,
   minutes: 16,
   async run(context) {
     await measureEvent(
       context,
-      'network key -> certificates',
+      'TLS turned on',
       () =>
         setSpec(context, {
           tls: { mode: 'optional' },
-          replicaTls: { mode: 'required' },
           passkeys: 'optional',
         }),
-      () => waitForFlag(context, '--replica-tls=required', true),
+      () => waitForFlag(context, '--tls=optional', true),
     )
     await waitFor('CertificatesReady', 60, async () => {
       const { status, message } = findCondition(await getClusterStatus(context), 'CertificatesReady')
@@ -207,8 +204,7 @@ export const certificatesScenario: Scenario = {
     }
   },
   async end(context) {
-    await setSpec(context, { tls: null, replicaTls: null, passkeys: 'off' })
-    await waitForFlag(context, '--replica-tls', false)
+    await setSpec(context, { tls: null, passkeys: 'off' })
     await waitForFlag(context, '--tls', false)
   },
 }

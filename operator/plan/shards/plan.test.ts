@@ -106,10 +106,6 @@ test('a change of the spec reaches one shard at a time, but a pause reaches all 
   assertPlan(plan(3, [rolling, second], phases), /^none: waiting for shard 1: RollingOut/)
   assertPlan(plan(3, [shard(1), second], phases), /^apply-shard: updating shard 2/)
   assertPlan(plan(3, [rolling, second], phases, {}, 'spec paused=true'), /^apply-shard: passing spec.paused/)
-  assertPlan(
-    plan(2, [shard(1, { spec: { replicaTls: { mode: 'required' } } })], ['Active']),
-    /^none: .*set the mode to optional/,
-  )
 })
 
 test('a new network key is activated only when the replicas of all shards have it', () => {
@@ -152,20 +148,13 @@ test("another shard has a valid spec with shard 0's Secrets", () => {
   const own = {
     shards: 2,
     tls: { mode: 'required', dnsNames: ['a.example'] },
-    replicaTls: { mode: 'required' },
     restoreFrom: { backup: 'b' },
   } as const
   const root = { ...trackerCluster, spec: { ...trackerCluster.spec, ...own } } as TrackerCluster
   const spec = shardSpecOf(root)
   assert.deepEqual(validateCluster(buildShardCluster(root, 1, spec) as unknown as TrackerCluster), [])
   assert.deepEqual(
-    [
-      spec.networkKey?.secretName,
-      spec.tls?.secretName,
-      spec.replicaTls?.secretName,
-      spec.shards,
-      spec.restoreFrom,
-    ],
-    ['t-network-key', 't-tls', 't-replica-tls', undefined, undefined],
+    [spec.networkKey?.secretName, spec.tls?.secretName, spec.shards, spec.restoreFrom],
+    ['t-network-key', 't-tls', undefined, undefined],
   )
 })

@@ -55,7 +55,7 @@ export const planShardLifecycle = (v: PlannerView): PlannerDecision | null => {
   const { metadata } = v.observed.trackerCluster
   const shards = v.observed.sharding?.shards ?? []
   if (metadata.deletionTimestamp !== undefined) return null
-  const { paused, hibernated, replicaTls } = v.spec
+  const { paused, hibernated } = v.spec
   for (const { id, cluster } of shards) {
     const s = withSpecDefaults(cluster.spec, '')
     if (cluster.metadata.deletionTimestamp !== undefined) continue
@@ -65,11 +65,6 @@ export const planShardLifecycle = (v: PlannerView): PlannerDecision | null => {
         { ...cluster.spec, paused, hibernated },
         UPDATING,
         `passing spec.paused and spec.hibernated on to shard ${id}`,
-      )
-    if (s.replicaTls.mode !== replicaTls.mode && ![s.replicaTls.mode, replicaTls.mode].includes('optional'))
-      return waitDecision(
-        'InvalidSpec',
-        `spec.replicaTls.mode: shard ${id} still uses ${s.replicaTls.mode}; set the mode to optional and wait for the rollout first`,
       )
   }
   return null

@@ -1,5 +1,5 @@
 // Implements `skep ctl certs`, which creates a private CA and issues certificates from it without external
-// tools. They are meant for trying out TLS and for replica-to-replica connections; public hosts should use a
+// tools. They are meant for trying out TLS and for private networks; public hosts should use a
 // public CA. An existing CA is never replaced, because devices may already trust it.
 
 import { chmodSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
@@ -21,7 +21,7 @@ const DNS_NAME_PATTERN = /^(\*\.)?[a-z0-9_]([a-z0-9_-]{0,62})(\.[a-z0-9_-]{1,63}
 export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'certs',
-    helpSummary: 'Create certificates signed by a private CA, for testing TLS or for replicas.',
+    helpSummary: 'Create certificates signed by a private CA, for testing TLS or for a private network.',
     positionalArgs: [
       ['<names...>', 'host names or IP addresses; join several with commas to put them in one certificate'],
     ],

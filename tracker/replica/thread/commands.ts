@@ -28,9 +28,8 @@ export type CommandHandlerOptions = {
 export function createCommandHandler(options: CommandHandlerOptions): (command: ReplicaCommand) => void {
   const { emitToMainThread } = options.components
   return (command) => {
-    // thread.ts handles updates of keys, addresses and certificates, because they can arrive before there is
-    // a member.
-    if (command.kind === 'keys' || command.kind === 'seedAddresses' || command.kind === 'certificates') return
+    // thread.ts handles updates of keys and addresses, because they can arrive before there is a member.
+    if (command.kind === 'keys' || command.kind === 'seedAddresses') return
     if (command.kind === 'stop') return options.shutdown.beginShutdown(command)
     const { commandId } = command
     // If the command finishes synchronously, respond at once, before any other work runs.
@@ -48,7 +47,7 @@ type CommandResult = ResponseByCommandKind[keyof ResponseByCommandKind]
 
 function executeCommand(
   o: CommandHandlerOptions,
-  command: Exclude<ReplicaCommand, { kind: 'stop' | 'keys' | 'seedAddresses' | 'certificates' }>,
+  command: Exclude<ReplicaCommand, { kind: 'stop' | 'keys' | 'seedAddresses' }>,
 ): CommandResult | Promise<CommandResult> {
   const { components, backups } = o
   switch (command.kind) {

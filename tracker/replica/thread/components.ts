@@ -257,7 +257,7 @@ const createShardNetwork = (
         rings,
         replicaStatus: new SharedReplicaState(options.servingStateBuffer),
         transport: network.transport,
-        security: network.credentials,
+        networkKeys: network.networkKeys,
         requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
       })
 

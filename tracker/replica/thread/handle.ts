@@ -10,7 +10,6 @@ import { SharedReplicaState } from '../../threads/state.ts'
 import type { ProposalOutcome } from '../batches/proposals.ts'
 import type { MembershipReply } from '../membership/controller.ts'
 import type { MembershipRequest } from '../membership/requests.ts'
-import type { CertificatePems } from '../transport/auth/certificates.ts'
 import type { InjectedNetworkFault } from '../transport/frames/types.ts'
 import type {
   ClusterEventForDisplay,
@@ -41,8 +40,6 @@ export type OpenReplicaOptions = ReplicaOptions & {
   readonly networkKeyUpdates?: { subscribe(take: (keys: readonly string[]) => void): void }
   /** Source of updates to the addresses in the peers file. */
   readonly seedAddressUpdates?: { subscribe(take: (addresses: readonly string[]) => void): void } | null
-  /** Source of replica certificate updates. */
-  readonly certificateUpdates?: { subscribe(take: (pem: CertificatePems) => void): void } | null
   /** Aborts a startup that is still waiting for other replicas. */
   readonly signal?: AbortSignal
 }
@@ -147,7 +144,6 @@ export const openReplica = ({
   onWarning,
   networkKeyUpdates,
   seedAddressUpdates,
-  certificateUpdates,
   signal,
   ...options
 }: OpenReplicaOptions): Promise<ReplicaHandle> => {
@@ -218,7 +214,6 @@ export const openReplica = ({
   signal?.addEventListener('abort', stopEarly)
   networkKeyUpdates?.subscribe((now) => post({ kind: 'keys', commandId: 0, keys: now }))
   seedAddressUpdates?.subscribe((now) => post({ kind: 'seedAddresses', commandId: 0, seedAddresses: now }))
-  certificateUpdates?.subscribe((now) => post({ kind: 'certificates', commandId: 0, pem: now }))
   worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
   worker.on('exit', (code) => {
     if (code !== OK || !stopping)

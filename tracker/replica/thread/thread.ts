@@ -25,11 +25,9 @@ import {
   BootstrapStopped,
   initialDirectory,
 } from '../membership/bootstrap/flow.ts'
-import { NetworkKeys } from '../transport/auth/psk.ts'
-import type { CertificateConfig } from '../transport/auth/security.ts'
+import { NetworkKeys } from '../transport/psk.ts'
 import { createRestoreStep } from './changes/restore.ts'
 import type {
-  ClusterOptions,
   ReplicaCommand,
   ReplicaFailureKind,
   ReplicaOptions,
@@ -86,9 +84,6 @@ const main = async (): Promise<void> => {
 
 const networkKeys = new NetworkKeys(options.cluster?.networkKeys ?? [])
 
-/** The active replica certificate and trusted CAs. */
-let currentTlsPem = options.cluster?.certificates?.pem
-
 /** The current addresses from `--peers-file`, or null if there is no such file. */
 let seedAddresses = options.cluster?.seedAddresses ?? null
 
@@ -97,7 +92,6 @@ const startupAbortController = new AbortController()
 const handleStopOrUpdateCommand = (command: ReplicaCommand): void => {
   if (command.kind === 'stop') startupAbortController.abort()
   if (command.kind === 'keys') networkKeys.replace(command.keys)
-  if (command.kind === 'certificates') currentTlsPem = command.pem
   if (command.kind === 'seedAddresses') seedAddresses = command.seedAddresses
 }
 const throwIfStopped = (): void => {
@@ -139,7 +133,7 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
   if (cluster !== undefined && cluster !== null) {
     network = new Network(
       cluster,
-      { keys: networkKeys, certificates: certificateConfigOf(cluster) },
+      networkKeys,
       options.name,
       MAX_CLUSTER_VERSION,
       (query) => bootstrap.handleQuery(query),
@@ -151,17 +145,6 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
   const identity = await bootstrap.run()
   emitToMainThread({ kind: 'note', message: '' })
   return { identity, network }
-}
-
-const certificateConfigOf = ({ certificates, replicaPort }: ClusterOptions): CertificateConfig | null => {
-  if (certificates == null) return null
-  const { port: certificatePort, isCertificateRequired: rejectsNetworkKey } = certificates
-  return {
-    currentPems: () => currentTlsPem!,
-    certificatePort,
-    offsetFromReplicaPort: certificatePort - replicaPort,
-    rejectsNetworkKey,
-  }
 }
 
 const newBootstrapRecord = (clusterId: string, clusterVersion: number): BootstrapRecord => {

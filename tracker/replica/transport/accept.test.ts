@@ -1,12 +1,13 @@
 // Tests connection admission on the replica port, and the errors reported on both sides.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
+import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
-import { derivePsk, NetworkKeys, pskClientOptions } from './auth/psk.ts'
 import { redialBackoffMs } from './backoff.ts'
 import {
   HELLO_FRAME,
@@ -18,10 +19,11 @@ import {
 } from './frames/frame.ts'
 import { encodeHello, type Hello } from './frames/frame-body.ts'
 import { APPENDS_CHANNEL, CONTROL_CHANNEL } from './frames/types.ts'
+import { derivePsk, NetworkKeys, pskClientOptions } from './psk.ts'
 import {
   CLUSTER_ID,
-  credentialsWithKeys,
   NETWORK_KEY,
+  networkKeysOf,
   OTHER_NETWORK_KEY,
   openRawConnection,
   raftMessageOf,
@@ -34,7 +36,7 @@ const setDialTarget = (a: TestMember, b: TestMember, change = {}): void =>
 
 test('a wrong network key is rejected and reported on both sides', () =>
   withMembers(
-    [{}, { security: credentialsWithKeys(OTHER_NETWORK_KEY) }],
+    [{}, { networkKeys: networkKeysOf(OTHER_NETWORK_KEY) }],
     async (a, b) => {
       setDialTarget(a!, b!)
       await a!.waitUntil(() => a!.peerStatusOf(2)!.state === 'refused')
@@ -52,10 +54,10 @@ test('a wrong network key is rejected and reported on both sides', () =>
 
 test('during a key rotation, members connect if they share at least one key', async () => {
   const rings = [
-    credentialsWithKeys(NETWORK_KEY),
-    credentialsWithKeys(NETWORK_KEY, OTHER_NETWORK_KEY),
-    credentialsWithKeys(OTHER_NETWORK_KEY, NETWORK_KEY),
-    credentialsWithKeys(OTHER_NETWORK_KEY),
+    networkKeysOf(NETWORK_KEY),
+    networkKeysOf(NETWORK_KEY, OTHER_NETWORK_KEY),
+    networkKeysOf(OTHER_NETWORK_KEY, NETWORK_KEY),
+    networkKeysOf(OTHER_NETWORK_KEY),
   ]
   const meet = [
     [0, 1],
@@ -65,7 +67,7 @@ test('during a key rotation, members connect if they share at least one key', as
     [1, 3],
   ] as const
   for (const [i, j] of meet)
-    await withMembers([{ security: rings[i]! }, { security: rings[j]! }], async (a, b) => {
+    await withMembers([{ networkKeys: rings[i]! }, { networkKeys: rings[j]! }], async (a, b) => {
       a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
       await b!.waitUntil(() => b!.receivedFrames.length === 1)
     })
@@ -74,7 +76,7 @@ test('during a key rotation, members connect if they share at least one key', as
 test('a changed key takes effect at the next dial', async () => {
   const keys = new NetworkKeys([OTHER_NETWORK_KEY])
   await withMembers(
-    [{ security: { keys }, random: () => 0.999 }, {}],
+    [{ networkKeys: keys, random: () => 0.999 }, {}],
     async (a, b) => {
       setDialTarget(a!, b!)
       await b!.waitUntil(() => b!.callbackEvents.includes('rejected incoming: wrong network key'))
@@ -88,7 +90,7 @@ test('a changed key takes effect at the next dial', async () => {
 test('removing a key closes its connections, which reconnect with the remaining key', async () => {
   const mine = new NetworkKeys([OTHER_NETWORK_KEY, NETWORK_KEY])
   const its = new NetworkKeys([NETWORK_KEY, OTHER_NETWORK_KEY])
-  await withMembers([{ security: { keys: mine } }, { security: { keys: its } }], async (a, b) => {
+  await withMembers([{ networkKeys: mine }, { networkKeys: its }], async (a, b) => {
     // The connections use the old key. Both members now switch to the new key and remove the old one.
     mine.replace([NETWORK_KEY, OTHER_NETWORK_KEY])
     const before = a!.peerStatusOf(2)!.connectCount
@@ -195,15 +197,14 @@ test('a client that disconnects during the handshake causes no warning', () =>
   ))
 
 test('dialing a port that does not speak TLS reports an error', () =>
-  withMembers(
-    [{}, { security: 'plain' }],
-    async (a, b) => {
-      setDialTarget(a!, b!)
-      await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError !== '')
-      assert.notEqual(a!.peerStatusOf(2)!.state, 'connected')
-    },
-    true,
-  ))
+  withMembers([{}], async (a) => {
+    await using server = createHttpServer().listen(0, '127.0.0.1')
+    await once(server, 'listening')
+    const { port } = server.address() as AddressInfo
+    a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
+    await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError !== '')
+    assert.match(a!.peerStatusOf(2)!.lastError, /does not use TLS/)
+  }))
 
 const encodeTestHello = (change: Partial<Hello> = {}): Uint8Array =>
   encodeHello({
@@ -220,7 +221,7 @@ const encodeTestHello = (change: Partial<Hello> = {}): Uint8Array =>
 
 test('a frame before the hello, a wrong sender or an oversized hello closes the connection', () =>
   withMembers(
-    [{}, { security: 'plain' }],
+    [{}, {}],
     async (_a, b) => {
       const { port } = b!.address
       const early = await openRawConnection(port)
@@ -248,7 +249,7 @@ test('a frame before the hello, a wrong sender or an oversized hello closes the 
 
 test("a member's newest connection closes older ones, whose frames are ignored", () =>
   withMembers(
-    [{}, { security: 'plain' }],
+    [{}, {}],
     async (_a, b) => {
       const { port } = b!.address
       const old = await openRawConnection(port)
@@ -277,7 +278,7 @@ test("a member's newest connection closes older ones, whose frames are ignored",
 
 test('a second process with the same member ID is rejected while the first answers pings, and admitted once it is gone', () =>
   withMembers(
-    [{}, { security: 'plain' }],
+    [{}, {}],
     async (_a, b) => {
       const { port } = b!.address
       b!.admissionHandler = (_hello, rival) =>

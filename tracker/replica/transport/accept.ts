@@ -5,8 +5,6 @@
 
 import type { Server, Socket } from 'node:net'
 import { ipNetworkKeyOf, KnownNetworks } from '@skep/cli/limits/handshake-limits.ts'
-import { dnsNamesMatchMember, type MemberNameAndHost, nameMismatchMessage } from './auth/certificates.ts'
-import { CA_REMOVAL_GRACE_MS, isCredentialActive, type TransportSecurity } from './auth/security.ts'
 import { FramedConnection, newTrafficCounters, type TrafficCounters } from './connection.ts'
 import { HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import type { FrameWriter } from './frame-writer.ts'
@@ -25,15 +23,10 @@ import {
   STREAM_END_FRAME,
   WELCOME_FRAME,
 } from './frames/frame.ts'
-import {
-  decodeHello,
-  decodeRejection,
-  encodeRejection,
-  type Hello,
-  type Rejection,
-} from './frames/frame-body.ts'
+import { decodeHello, encodeRejection, type Hello, type Rejection } from './frames/frame-body.ts'
 import { CHANNELS, type ProcessWithSameMemberId, type StreamBegin, type StreamSink } from './frames/types.ts'
-import { type ConnectionAuth, createListener, type PortAuth } from './listener.ts'
+import { createListener } from './listener.ts'
+import type { NetworkKeys } from './psk.ts'
 import type { RejectionLog } from './rejections.ts'
 import { IncomingStreams } from './stream.ts'
 
@@ -45,15 +38,13 @@ const IDLE_TIMEOUT_MS = 60_000
 const MAX_REMEMBERED_IP_NETWORKS = 256
 
 export type AcceptOptions = {
-  readonly security: TransportSecurity
+  readonly networkKeys: NetworkKeys
   readonly rejectionLog: RejectionLog
   readonly frameWriter: FrameWriter
   readonly now: () => number
   /** Returns a known member's traffic counters, or null for an unknown one. */
   readonly trafficCountersOf: (member: number) => TrafficCounters | null
   readonly rejectionForHello: (hello: Hello, rival: ProcessWithSameMemberId | null) => Rejection | null
-  /** Returns a known member's name and host, or null for an unknown one. */
-  readonly memberNameAndHostOf: (member: number) => MemberNameAndHost | null
   /**
    * A process that has been silent for longer counts as dead, so another may connect with the same member ID.
    */
@@ -78,9 +69,6 @@ export type AcceptOptions = {
 
 type AcceptedConnection = {
   readonly connection: FramedConnection
-  readonly auth: ConnectionAuth
-  /** Time since which this connection's credentials are no longer trusted, or Infinity. */
-  untrustedSinceMs: number
   acceptedHello: Hello | null
   isTakenOver: boolean
   incomingStreams: IncomingStreams | null
@@ -93,8 +81,7 @@ type AcceptedConnection = {
 }
 
 export class Acceptor {
-  /** The replica port's server, and a second one for certificates if they are configured. */
-  readonly servers: readonly Server[]
+  readonly server: Server
   private readonly options: AcceptOptions
   private readonly acceptedConnections = new Set<AcceptedConnection>()
   /** The latest admitted connection, by member and channel. */
@@ -110,15 +97,13 @@ export class Acceptor {
 
   constructor(options: AcceptOptions) {
     this.options = options
-    this.servers = authMethodsOf(options.security).map((authMethod) =>
-      createListener({
-        authMethod,
-        isKnownNetwork: (network) =>
-          this.memberIpNetworks.has(network) || this.authenticatedIpNetworks.has(network),
-        onAuthenticated: (socket, auth) => this.onAuthenticatedSocket(socket, auth),
-        onRejected: (from, failure) => this.recordRejection({ from, ...failure }),
-      }),
-    )
+    this.server = createListener({
+      networkKeys: options.networkKeys,
+      isKnownNetwork: (network) =>
+        this.memberIpNetworks.has(network) || this.authenticatedIpNetworks.has(network),
+      onAuthenticated: (socket) => this.onAuthenticatedSocket(socket),
+      onRejected: (from, failure) => this.recordRejection({ from, ...failure }),
+    })
   }
 
   /**
@@ -146,29 +131,21 @@ export class Acceptor {
     )
   }
 
-  closeIdleAndUntrusted(nowMs: number): void {
+  closeIdle(nowMs: number): void {
     for (const a of [...this.acceptedConnections]) {
-      a.untrustedSinceMs = isCredentialActive(this.options.security, a.auth.credential)
-        ? Number.POSITIVE_INFINITY
-        : Math.min(a.untrustedSinceMs, nowMs)
-      const forMs = nowMs - a.untrustedSinceMs
-      if (forMs >= 0 && a.auth.certificateDnsNames === null)
-        a.connection.close('the network key of the connection was removed')
-      else if (forMs >= CA_REMOVAL_GRACE_MS)
-        a.connection.close('the CA of the peer certificate is no longer trusted')
-      else if (!a.connection.isReadPaused && nowMs - a.connection.lastReceivedAtMs > IDLE_TIMEOUT_MS)
+      if (!a.connection.isReadPaused && nowMs - a.connection.lastReceivedAtMs > IDLE_TIMEOUT_MS)
         a.connection.close('idle timeout')
     }
   }
 
   async close(): Promise<void> {
     this.isClosing = true
-    const closed = this.servers.map((s) => new Promise((resolve) => s.close(resolve)))
+    const closed = new Promise((resolve) => this.server.close(resolve))
     for (const a of [...this.acceptedConnections]) a.connection.close('this replica is shutting down')
-    await Promise.all(closed)
+    await closed
   }
 
-  private onAuthenticatedSocket(socket: Socket, auth: ConnectionAuth): void {
+  private onAuthenticatedSocket(socket: Socket): void {
     // If the acceptor was closed during the TLS handshake, nothing else would close this socket.
     if (this.isClosing) return void socket.destroy()
     const from = socket.remoteAddress ?? 'unknown client'
@@ -192,8 +169,6 @@ export class Acceptor {
     )
     const accepted: AcceptedConnection = {
       connection,
-      auth,
-      untrustedSinceMs: Number.POSITIVE_INFINITY,
       acceptedHello: null,
       isTakenOver: false,
       incomingStreams: null,
@@ -268,22 +243,15 @@ export class Acceptor {
   }
 
   private handleHello(a: AcceptedConnection, frame: Frame, from: string): void {
-    if (frame.kind === REJECTED_FRAME) {
-      this.handleCertificateRejected(a, frame, from)
-      return
-    }
     const acceptedHello = frame.kind === HELLO_FRAME ? decodeHello(frame.body) : null
     const rejection: Rejection | null =
       acceptedHello === null
         ? { code: 'malformed', message: 'the first frame is not a valid HELLO' }
-        : this.checkHello(acceptedHello, a.auth)
+        : this.checkHello(acceptedHello)
     if (acceptedHello === null || rejection !== null) {
-      const certificate = rejection!.code === 'certificate'
-      const message = certificate
-        ? rejection!.message
-        : `${describeHelloSender(acceptedHello)}: ${rejection!.message}`
+      const message = `${describeHelloSender(acceptedHello)}: ${rejection!.message}`
       if (!TRANSIENT_REJECTION_CODES.includes(rejection!.code))
-        this.recordRejection({ from, name: acceptedHello?.name, message, certificate })
+        this.recordRejection({ from, name: acceptedHello?.name, message })
       this.options.frameWriter.writeWithoutRaftState(
         a.connection,
         REJECTED_FRAME,
@@ -303,11 +271,7 @@ export class Acceptor {
       return known?.incarnation === acceptedHello.incarnation && mayBeSameProcess(known, acceptedHello)
     })
     this.newestByMemberAndChannel.set(key, { acceptedHello, accepted: a })
-    this.options.rejectionLog.clearAuthFailuresOf(
-      from,
-      acceptedHello.name,
-      a.auth.certificateDnsNames === null ? 'key' : 'certificate',
-    )
+    this.options.rejectionLog.clearAuthFailuresOf(from, acceptedHello.name)
     a.acceptedHello = acceptedHello
     a.connection.counters = this.options.trafficCountersOf(acceptedHello.from) ?? a.connection.counters
     a.connection.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
@@ -320,28 +284,8 @@ export class Acceptor {
     this.options.frameWriter.writeWithoutRaftState(a.connection, WELCOME_FRAME, acceptedHello.from)
   }
 
-  /**
-   * Handles a client that rejects this replica's certificate: records its reason and closes the connection.
-   */
-  private handleCertificateRejected(a: AcceptedConnection, frame: Frame, from: string): void {
-    const { message = 'no reason given' } = decodeRejection(frame.body) ?? {}
-    this.recordRejection({
-      from,
-      name: a.auth.certificateDnsNames?.[0]?.split('.')[0],
-      message,
-      certificate: true,
-    })
-    a.connection.close('the peer rejected the certificate of this replica')
-  }
-
-  private checkHello(hello: Hello, { certificateDnsNames }: ConnectionAuth): Rejection | null {
+  private checkHello(hello: Hello): Rejection | null {
     const { localIdentity } = this.options.frameWriter
-    const who = this.options.memberNameAndHostOf(hello.from) ?? {
-      name: hello.name,
-      host: hostOf(hello.address),
-    }
-    if (certificateDnsNames !== null && !dnsNamesMatchMember(certificateDnsNames, who))
-      return { code: 'certificate', message: nameMismatchMessage(certificateDnsNames, who) }
     if (localIdentity.clusterId === '')
       return { code: 'no cluster yet', message: `"${localIdentity.name}" does not belong to a cluster yet` }
     if (hello.clusterId !== localIdentity.clusterId)
@@ -407,15 +351,3 @@ const TRANSIENT_REJECTION_CODES: readonly string[] = ['superseded', 'possible du
 
 const describeHelloSender = (hello: Hello | null): string =>
   hello === null ? 'unknown client' : `"${hello.name}" (member ${hello.from})`
-
-/** Strips the port from `host:port`. */
-const hostOf = (address = ''): string => address.replace(/:\d+$/, '')
-
-/** Returns the authentication method of each port. The second port is for certificates. */
-const authMethodsOf = (security: TransportSecurity): readonly PortAuth[] => {
-  if (security === 'plain') return [{ kind: 'plain' }]
-  const { keys, certificates } = security
-  if (certificates === undefined || certificates === null) return [{ kind: 'keys', keys }]
-  const certificateAuth: PortAuth = { kind: 'certificates', currentPems: certificates.currentPems }
-  return [certificates.rejectsNetworkKey ? certificateAuth : { kind: 'keys', keys }, certificateAuth]
-}

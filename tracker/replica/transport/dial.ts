@@ -1,30 +1,35 @@
-// Opens outgoing connections: TLS with the network key (PSK) or certificates, or plaintext for benchmarks.
-// DNS results are not cached, so each dial finds a moved member.
+// Opens outgoing connections, with TLS under a network key. DNS results are not cached, so each dial finds a
+// moved member.
 
-import { connect, type LookupFunction, type OnReadOpts, type Socket } from 'node:net'
-import { type TLSSocket, connect as tlsConnect } from 'node:tls'
-import {
-  certificateClientOptions,
-  type MemberNameAndHost,
-  peerCertificateError,
-  peerRootCaFingerprint,
-} from './auth/certificates.ts'
-import { didHandshakeUsePsk, isWrongNetworkKeyError, pskClientOptions } from './auth/psk.ts'
-import type { CredentialId, DialFailure, DialRoute, TransportSecurity } from './auth/security.ts'
-import { encodeRejectionFrame } from './frames/frame-body.ts'
+import type { LookupFunction, OnReadOpts, Socket } from 'node:net'
+import { connect } from 'node:tls'
 import type { Address } from './frames/types.ts'
+import {
+  didHandshakeUsePsk,
+  isWrongNetworkKeyError,
+  type NetworkKeys,
+  type Psk,
+  pskClientOptions,
+} from './psk.ts'
 
 /** Time limit for a new connection to authenticate and identify itself. */
 export const HANDSHAKE_TIMEOUT_MS = 5000
 
+/** The reason why a dial failed. */
+export type DialFailure = {
+  readonly message: string
+  /** True if the peer is reachable but has another network key. */
+  readonly wrongKey: boolean
+}
+
 export type DialOptions = {
-  readonly route: DialRoute
-  readonly security: TransportSecurity
+  readonly address: Address
+  readonly key: Psk
+  /** The connection is closed when `key` is removed from these. */
+  readonly networkKeys: NetworkKeys
   readonly lookup?: LookupFunction | undefined
   /** Name of the dialing replica. */
   readonly name?: string
-  /** The expected member, or null for any. It can be verified only with certificates. */
-  readonly expectedMember?: MemberNameAndHost | null
   /** Receives the input in a reused buffer, instead of `data` events. */
   readonly onread?: OnReadOpts
 }
@@ -34,81 +39,33 @@ export type DialOptions = {
  * exactly once. The caller enforces a timeout by destroying the socket.
  */
 export const dial = (
-  o: DialOptions,
-  opened: (socket: Socket, credential: CredentialId) => void,
+  { address, key, networkKeys, lookup, name, onread }: DialOptions,
+  opened: (socket: Socket) => void,
   failed: (failure: DialFailure) => void,
 ): Socket => {
-  const { route } = o
   let settled = false
   const once = (act: () => void): void => {
     if (settled) return
     settled = true
     act()
   }
-  /** The error in the peer's certificate. It takes precedence over whatever ends the connection. */
-  let certificateFailure: DialFailure | null = null
-  const fail = (failure: DialFailure): void => once(() => failed(certificateFailure ?? failure))
-  const socket = openSocket(o)
-  socket.once(route.auth === 'plain' ? 'connect' : 'secureConnect', () => {
-    if (route.auth === 'plain') return once(() => opened(socket, ''))
-    if (route.auth === 'certificate') return verifyPeer(socket as TLSSocket)
-    const { identity } = route.auth
-    if (didHandshakeUsePsk(socket as TLSSocket)) return once(() => opened(socket, identity))
+  const fail = (message: string, wrongKey = false): void => once(() => failed({ message, wrongKey }))
+  const socket = connect({ ...address, ...pskClientOptions(key, name), lookup, ...(onread && { onread }) })
+  socket.once('secureConnect', () => {
+    if (didHandshakeUsePsk(socket)) return once(() => opened(socket))
     socket.destroy()
-    fail({ wrongKey: true, message: 'the peer did not authenticate with the network key' })
+    fail('the peer did not authenticate with the network key', true)
   })
-  const verifyPeer = (tlsSocket: TLSSocket): void => {
-    const message = peerCertificateError(tlsSocket, o.expectedMember ?? null)
-    if (message === '') {
-      once(() => opened(tlsSocket, peerRootCaFingerprint(tlsSocket)))
-      return
-    }
-    const failure = { wrongKey: false, certificate: true, message }
-    certificateFailure = failure
-    // The peer may trust this replica, so tell it why its certificate was rejected.
-    tlsSocket.end(encodeRejectionFrame({ code: 'certificate', message }), () => fail(failure))
-  }
-  socket.on('error', (error) => fail(dialFailureOf(error, route)))
-  socket.on('close', () => fail({ wrongKey: false, message: 'the connection closed during the handshake' }))
-  if (o.security !== 'plain' && typeof route.auth === 'object')
-    o.security.keys.closeOnRemoval(socket, route.auth.identity)
+  socket.on('error', (error) => {
+    if (isWrongNetworkKeyError(error)) fail('wrong network key', true)
+    else fail(describeDialError(errorCodeOf(error), address))
+  })
+  socket.on('close', () => fail('the connection closed during the handshake'))
+  networkKeys.closeOnRemoval(socket, key.identity)
   return socket
 }
 
-const openSocket = ({ route, security, lookup, name, onread }: DialOptions): Socket => {
-  const { host, port } = route.address
-  const to = { host, port, ...(lookup === undefined ? {} : { lookup }), ...(onread && { onread }) }
-  if (route.auth === 'plain' || security === 'plain') return connect(to)
-  if (route.auth !== 'certificate') return tlsConnect({ ...to, ...pskClientOptions(route.auth, name) })
-  return tlsConnect({ ...to, ...certificateClientOptions(security.certificates!.currentPems()) })
-}
-
 export const errorCodeOf = (error: Error): string => (error as NodeJS.ErrnoException).code ?? error.message
-
-const dialFailureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
-  const at = formatAddress(address)
-  if (auth === 'certificate' && isWrongNetworkKeyError(error))
-    return {
-      wrongKey: false,
-      certificate: true,
-      portRejectsCertificates: true,
-      message: `${at} accepts only the network key, not certificates`,
-    }
-  if (isWrongNetworkKeyError(error)) return { wrongKey: true, message: 'wrong network key' }
-  if (CERTIFICATE_ERROR_CODE_PATTERN.test(errorCodeOf(error)))
-    return {
-      wrongKey: false,
-      certificate: true,
-      message: `${at} accepts only certificates, not the network key: set --replica-tls-cert, --replica-tls-key and --replica-tls-ca`,
-    }
-  return { wrongKey: false, message: describeDialError(errorCodeOf(error), address) }
-}
-
-/**
- * OpenSSL's certificate verification errors. When dialing with the network key, they mean that the peer
- * requires certificates.
- */
-const CERTIFICATE_ERROR_CODE_PATTERN = /^(SELF_SIGNED|DEPTH_ZERO|UNABLE_TO|CERT_|INVALID_|HOSTNAME_)/
 
 const describeDialError = (code: string, { host, port }: Address): string => {
   if (code === 'ENOTFOUND') return `cannot resolve the host name ${host}`

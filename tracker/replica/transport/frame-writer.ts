@@ -36,8 +36,6 @@ export class FrameWriter {
    * Number of dials so far, to all members. Receivers use it to recognize this process's newest connection.
    */
   dialCount = 0
-  /** This replica's certificate-only port, advertised in each hello, or 0 for none. */
-  certificatePort = 0
 
   constructor(
     self: LocalIdentity,

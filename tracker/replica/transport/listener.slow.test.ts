@@ -7,16 +7,8 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { Random } from '@skep/testing/sim/random.ts'
-import { replicaPem, untrustedCa } from './auth/certificates.case.ts'
-import { certificateClientOptions } from './auth/certificates.ts'
-import { derivePsk, NetworkKeys, pskClientOptions } from './auth/psk.ts'
-import {
-  credentialsWithKeys,
-  NETWORK_KEY,
-  OTHER_NETWORK_KEY,
-  type TestMember,
-  withMembers,
-} from './tcp.case.ts'
+import { derivePsk, NetworkKeys, pskClientOptions } from './psk.ts'
+import { NETWORK_KEY, OTHER_NETWORK_KEY, type TestMember, withMembers } from './tcp.case.ts'
 
 /** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */
 function floodWithConnections(port: number, localAddress: string, count: number) {
@@ -85,7 +77,7 @@ const dialTls = (port: number, options: object): TLSSocket => {
 test('a saved TLS session is never resumed, before or after its key is removed', async () => {
   const keys = new NetworkKeys([OTHER_NETWORK_KEY, NETWORK_KEY])
   await withMembers(
-    [{ security: { keys } }],
+    [{ networkKeys: keys }],
     async (a) => {
       const { port } = a!.address
       const first = dialTls(port, pskClientOptions(derivePsk(NETWORK_KEY)))
@@ -119,35 +111,23 @@ const connectCountOf = (a: TestMember): number => a.peerStatusOf(2)!.connectCoun
 test('removing a key locally closes the connections dialed with it, even if the other side still accepts it', async () => {
   const mine = new NetworkKeys([OTHER_NETWORK_KEY, NETWORK_KEY])
   const its = new NetworkKeys([NETWORK_KEY, OTHER_NETWORK_KEY])
-  await withMembers([{ security: { keys: mine } }, { security: { keys: its } }], async (a) => {
+  await withMembers([{ networkKeys: mine }, { networkKeys: its }], async (a) => {
     const before = connectCountOf(a!)
     mine.replace([NETWORK_KEY])
     await a!.waitUntil(() => connectCountOf(a!) >= before + 3)
   })
 })
 
-test('random bytes, broken handshakes and foreign certificates do not disrupt the certificate port', {
+test('random bytes, broken handshakes and foreign keys do not disrupt the replica port', {
   timeout: 240_000,
 }, async () => {
-  const certificates = (name: string) => {
-    const pem = replicaPem(name)
-    return {
-      ...credentialsWithKeys(NETWORK_KEY),
-      certificates: {
-        currentPems: () => pem,
-        certificatePort: 0,
-        offsetFromReplicaPort: 0,
-        rejectsNetworkKey: true,
-      },
-    }
-  }
   await withMembers(
-    [{ security: certificates('r1') }, { ...restartedMemberOptions, security: certificates('r2') }],
+    [{}, restartedMemberOptions],
     async (a, b) => {
       const random = new Random(14)
       const { port } = a!.address
-      const clientHello = await captureClientHello(certificateClientOptions(replicaPem('r2')))
-      const foreignClient = certificateClientOptions(replicaPem('r2', untrustedCa))
+      const clientHello = await captureClientHello(pskClientOptions(derivePsk(NETWORK_KEY)))
+      const foreignClient = pskClientOptions(derivePsk(OTHER_NETWORK_KEY))
       const noise = (): Uint8Array => {
         const bytes = Uint8Array.from(clientHello.subarray(0, random.below(clientHello.length) + 1))
         for (let n = random.below(6); n > 0; n--) bytes[random.below(bytes.length)] = random.below(256)

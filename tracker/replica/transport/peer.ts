@@ -4,7 +4,6 @@
 
 import type { LookupFunction } from 'node:net'
 import { MSG_APP, MSG_APP_RESP, messageInfo } from '@skep/raft/message.ts'
-import type { DialFailure, DialRoute, TransportSecurity } from './auth/security.ts'
 import { newTrafficCounters } from './connection.ts'
 import { formatAddress } from './dial.ts'
 import type { FrameWriter } from './frame-writer.ts'
@@ -35,6 +34,7 @@ import {
   type PeerStatus,
 } from './frames/types.ts'
 import { Link } from './link.ts'
+import type { NetworkKeys, Psk } from './psk.ts'
 import { OutgoingStreams } from './stream.ts'
 
 /** Queue limit of each channel. Raft keeps at most 8 MiB of appends in flight to a member. */
@@ -56,7 +56,7 @@ const MAX_EMPTY_APPEND_BYTES = 96
 export type PeerOptions = {
   readonly frameWriter: FrameWriter
   readonly wireClock: WireClock
-  readonly security: TransportSecurity
+  readonly networkKeys: NetworkKeys
   readonly lookup: LookupFunction | undefined
   readonly now: () => number
   readonly random: () => number
@@ -66,8 +66,8 @@ export type PeerOptions = {
   readonly onChannelUp: (channel: Channel) => void
   readonly onChannelDown: (channel: Channel, reason: string) => void
   readonly onRejectedByPeer: (rejection: Rejection) => void
-  /** Called if the peer has another network key or a certificate is rejected. */
-  readonly onAuthenticationFailure: (failure: DialFailure, route: DialRoute) => void
+  /** Called if the peer accepts none of the network keys. `key` is the last one that was tried. */
+  readonly onWrongKey: (address: Address, key: Psk) => void
   readonly onStateChanged: () => void
 }
 
@@ -86,7 +86,6 @@ export class PeerConnections {
   lastContactAtMs = Number.NEGATIVE_INFINITY
   droppedFrames = 0
   rejectedBatches = 0
-  private peerCertificatePort = 0
 
   constructor(peer: Peer, options: PeerOptions) {
     this.peer = peer
@@ -105,15 +104,7 @@ export class PeerConnections {
 
   /** Redials the member at `host`, from which it has just connected after a restart. */
   redialDownLinksAtHost(host: string): void {
-    for (const link of this.linksByChannel) link.clearCertificateRetryDelay()
     for (const link of this.linksByChannel) link.redialAtHostIfDown(host)
-  }
-
-  /** Sets the member's advertised certificate-only port, or 0 for none. */
-  setPeerCertificatePort(tlsPort: number): void {
-    if (this.peerCertificatePort !== tlsPort)
-      for (const link of this.linksByChannel) link.clearCertificateRetryDelay()
-    this.peerCertificatePort = tlsPort
   }
 
   /** Sets an alternative address, or clears it with null. */
@@ -121,9 +112,8 @@ export class PeerConnections {
     for (const link of this.linksByChannel) link.setAlternativeAddress(alternativeAddress)
   }
 
-  /** Returns the address and authentication method with which a channel was dialed. */
-  dialRouteOf(channel: Channel): DialRoute | undefined {
-    return this.linksByChannel[channel]!.route
+  dialedAddressOf(channel: Channel): Address {
+    return this.linksByChannel[channel]!.currentAddress
   }
 
   /** Returns a channel's remote IP address, or '' if it is down. */
@@ -242,14 +232,13 @@ export class PeerConnections {
     const { peer, counters } = this
     const state = this.state()
     const downLink = this.linksByChannel.find((l) => l.state !== 'up')
-    const usesCertificate = this.linksByChannel.every((l) => l.route?.auth === 'certificate')
     const heard = Number.isFinite(this.lastContactAtMs) ? this.options.now() - this.lastContactAtMs : null
     return {
       id: peer.id,
       name: peer.name,
       address: formatAddress(peer.address),
       state,
-      detail: describeConnectionState(state, downLink, usesCertificate),
+      detail: describeConnectionState(state, downLink),
       lastError: this.linksByChannel.find((l) => l.lastError !== '')?.lastError ?? '',
       rttMs: this.rttMs,
       maxClusterVersion: this.maxClusterVersion,
@@ -305,7 +294,7 @@ export class PeerConnections {
   private createLink(channel: Channel): Link {
     const {
       frameWriter,
-      security,
+      networkKeys,
       lookup,
       now,
       random,
@@ -313,7 +302,7 @@ export class PeerConnections {
       onChannelUp,
       onChannelDown,
       onRejectedByPeer,
-      onAuthenticationFailure,
+      onWrongKey,
       onStateChanged,
     } = this.options
     return new Link({
@@ -321,7 +310,7 @@ export class PeerConnections {
       channel,
       frameWriter,
       counters: this.counters,
-      security,
+      networkKeys,
       lookup,
       now,
       random,
@@ -334,8 +323,7 @@ export class PeerConnections {
         onChannelDown(channel, reason)
       },
       onRejectedByPeer,
-      peerCertificatePort: () => this.peerCertificatePort,
-      onAuthenticationFailure,
+      onWrongKey,
       onStateChanged,
       onReplyFrame: (frame) => this.handleReplyFrame(channel, frame),
     })
@@ -355,12 +343,8 @@ export class PeerConnections {
   }
 }
 
-const describeConnectionState = (
-  state: PeerState,
-  link: Link | undefined,
-  usesCertificate: boolean,
-): string => {
-  if (state === 'connected') return usesCertificate ? 'connected by certificate' : 'connected'
+const describeConnectionState = (state: PeerState, link: Link | undefined): string => {
+  if (state === 'connected') return 'connected'
   if (state === 'cut') return 'blocked by an injected fault, which expires automatically'
   const reason = link?.lastError === '' || link === undefined ? '' : `: ${link.lastError}`
   if (state !== 'refused')

@@ -11,9 +11,9 @@ const MEMBER_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 const PSK_IDENTITY_PATTERN = /^skep-([0-9a-f]{24})$/
 
 type RejectedConnection = Pick<RejectedConnectionRecord, 'from' | 'message'> &
-  Partial<Pick<RejectedConnectionRecord, 'outgoing' | 'wrongKey' | 'certificate'>> & {
+  Partial<Pick<RejectedConnectionRecord, 'outgoing' | 'wrongKey'>> & {
     readonly name?: string | undefined
-    /** The PSK identity that the client presented (see auth/psk.ts). */
+    /** The PSK identity that the client presented (see psk.ts). */
     readonly identity?: string | undefined
   }
 
@@ -22,15 +22,7 @@ export class RejectionLog {
   readonly recentRejections: RejectedConnectionRecord[] = []
 
   add(
-    {
-      from,
-      message,
-      name = '',
-      identity = '',
-      outgoing = false,
-      wrongKey = false,
-      certificate = false,
-    }: RejectedConnection,
+    { from, message, name = '', identity = '', outgoing = false, wrongKey = false }: RejectedConnection,
     atMs: number,
   ): void {
     const dial = {
@@ -38,7 +30,6 @@ export class RejectionLog {
       message,
       outgoing,
       wrongKey,
-      certificate,
       name: MEMBER_NAME_PATTERN.test(name) ? name : '',
       key: PSK_IDENTITY_PATTERN.exec(identity)?.[1] ?? '',
     }
@@ -56,16 +47,10 @@ export class RejectionLog {
     if (this.recentRejections.length > MAX_REJECTION_RECORDS) this.recentRejections.shift()
   }
 
-  /**
-   * Clears the records of a peer that has now connected. Certificate errors are cleared only if it connected
-   * by certificate.
-   */
-  clearAuthFailuresOf(from: string, name: string, by: 'key' | 'certificate', outgoing = false): void {
+  /** Clears the wrong-key records of a peer that has now connected. */
+  clearAuthFailuresOf(from: string, name: string, outgoing = false): void {
     const matching = (r: RejectedConnectionRecord): boolean =>
-      (r.wrongKey || (r.certificate && by === 'certificate')) &&
-      r.from === from &&
-      r.name === name &&
-      r.outgoing === outgoing
+      r.wrongKey && r.from === from && r.name === name && r.outgoing === outgoing
     while (this.removeMatching(matching) !== undefined);
   }
 

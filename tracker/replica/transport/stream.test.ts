@@ -1,10 +1,11 @@
 // Tests streams between members: ordering, resumption, backpressure, and independence from heartbeats.
 
 import assert from 'node:assert/strict'
+import { test } from 'node:test'
 import { MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import type { StreamSink } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
-import { raftMessageOf, type TestMember, testEachAuthMethod, withMembers } from './tcp.case.ts'
+import { raftMessageOf, type TestMember, withMembers } from './tcp.case.ts'
 
 const decodeText = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
@@ -23,7 +24,7 @@ const collectingSink = (m: TestMember, firstNeededChunk = 0): { sink: StreamSink
   return { sink, chunks }
 }
 
-testEachAuthMethod('a stream arrives complete, and the receiver confirms its end', () =>
+test('a stream arrives complete, and the receiver confirms its end', () =>
   withMembers([{}, {}], async (a, b) => {
     const { sink, chunks } = collectingSink(b!)
     let begun = ''
@@ -41,10 +42,9 @@ testEachAuthMethod('a stream arrives complete, and the receiver confirms its end
       chunks.map((c) => [c.length, c[0], c[99_999]]),
       Array.from({ length: 60 }, (_, i) => [100_000, i, i]),
     )
-  }),
-)
+  }))
 
-testEachAuthMethod('a slow receiver applies backpressure without delaying heartbeats', () =>
+test('a slow receiver applies backpressure without delaying heartbeats', () =>
   withMembers([{}, {}], async (a, b) => {
     let release = (): void => {}
     const { sink, chunks } = collectingSink(b!)
@@ -82,10 +82,9 @@ testEachAuthMethod('a slow receiver applies backpressure without delaying heartb
     release()
     await all
     assert.equal(chunks.length, 40)
-  }),
-)
+  }))
 
-testEachAuthMethod('a broken stream resumes at the chunk that the receiver requests', () =>
+test('a broken stream resumes at the chunk that the receiver requests', () =>
   withMembers([{}, {}], async (a, b) => {
     const first = collectingSink(b!)
     b!.streamBeginHandler = () => first.sink
@@ -105,43 +104,39 @@ testEachAuthMethod('a broken stream resumes at the chunk that the receiver reque
     await again.write(Buffer.from('b'))
     await again.end()
     assert.deepEqual([...first.chunks, ...second.chunks].map(decodeText), ['a', 'b'])
-  }),
-)
+  }))
 
-testEachAuthMethod(
-  'a receiver can reject a stream at its start, at a chunk or at its end, with a reason',
-  () =>
-    withMembers([{}, {}], async (a, b) => {
-      const rejectedWith = (message: string) => (e: unknown) =>
-        e instanceof StreamFailed && e.wasRejectedByReceiver && e.message === message
-      b!.streamBeginHandler = () => ({ code: 'malformed', message: 'not now' })
-      const at = async (message: string): Promise<void> => {
-        const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
-        await assert.rejects(
-          async () => {
-            for (let i = 0; i < 3; i++) await out.write(new Uint8Array(10))
-            await out.end()
-          },
-          rejectedWith(message),
-          message,
-        )
-      }
-      await at('not now')
-      const { sink } = collectingSink(b!)
-      b!.streamBeginHandler = () => ({
-        ...sink,
-        write: () => Promise.reject(new Error('checksum of chunk 0')),
-      })
-      await at('checksum of chunk 0')
-      b!.streamBeginHandler = () => ({
-        ...sink,
-        end: () => Promise.reject(new Error('the last chunk is missing')),
-      })
-      await at('the last chunk is missing')
-    }),
-)
+test('a receiver can reject a stream at its start, at a chunk or at its end, with a reason', () =>
+  withMembers([{}, {}], async (a, b) => {
+    const rejectedWith = (message: string) => (e: unknown) =>
+      e instanceof StreamFailed && e.wasRejectedByReceiver && e.message === message
+    b!.streamBeginHandler = () => ({ code: 'malformed', message: 'not now' })
+    const at = async (message: string): Promise<void> => {
+      const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
+      await assert.rejects(
+        async () => {
+          for (let i = 0; i < 3; i++) await out.write(new Uint8Array(10))
+          await out.end()
+        },
+        rejectedWith(message),
+        message,
+      )
+    }
+    await at('not now')
+    const { sink } = collectingSink(b!)
+    b!.streamBeginHandler = () => ({
+      ...sink,
+      write: () => Promise.reject(new Error('checksum of chunk 0')),
+    })
+    await at('checksum of chunk 0')
+    b!.streamBeginHandler = () => ({
+      ...sink,
+      end: () => Promise.reject(new Error('the last chunk is missing')),
+    })
+    await at('the last chunk is missing')
+  }))
 
-testEachAuthMethod('a sender can abort a stream, and streams to unknown or disconnected members fail', () =>
+test('a sender can abort a stream, and streams to unknown or disconnected members fail', () =>
   withMembers([{}, {}], async (a, b) => {
     const { sink } = collectingSink(b!)
     b!.streamBeginHandler = () => sink
@@ -154,10 +149,9 @@ testEachAuthMethod('a sender can abort a stream, and streams to unknown or disco
     await b!.transport.close()
     await a!.waitUntil(() => a!.callbackEvents.includes('down 2 bulk'))
     await assert.rejects(a!.transport.openStream(0, 2, new Uint8Array(0), 1).firstNeededChunk, StreamFailed)
-  }),
-)
+  }))
 
-testEachAuthMethod('a member can send at most four concurrent streams', () =>
+test('a member can send at most four concurrent streams', () =>
   withMembers([{}, {}], async (a, b) => {
     b!.streamBeginHandler = () => collectingSink(b!).sink
     const streams = Array.from({ length: 5 }, () => a!.transport.openStream(0, 2, new Uint8Array(0), 1))
@@ -167,5 +161,4 @@ testEachAuthMethod('a member can send at most four concurrent streams', () =>
       ['fulfilled', 'fulfilled', 'fulfilled', 'fulfilled', 'rejected'],
     )
     for (const s of streams) s.abort()
-  }),
-)
+  }))

@@ -1,11 +1,7 @@
 // Test members that connect over real sockets and record what they receive, so that tests wait for events
 // instead of time.
 
-import { connect } from 'node:net'
-import { test } from 'node:test'
-import { replicaPem } from './auth/certificates.case.ts'
-import { NetworkKeys } from './auth/psk.ts'
-import type { TransportSecurity } from './auth/security.ts'
+import { connect } from 'node:tls'
 import {
   clusterIdPrefixWords,
   type Frame,
@@ -33,42 +29,14 @@ import {
   type StreamSink,
   type TransportCallbacks,
 } from './frames/types.ts'
+import { derivePsk, NetworkKeys, pskClientOptions } from './psk.ts'
 import { type TcpOptions, TcpTransport } from './tcp.ts'
 
 export const CLUSTER_ID = '0123456789abcdef0123456789abcdef'
 export const NETWORK_KEY = 'a network key that is long enough, first'
 export const OTHER_NETWORK_KEY = 'a network key that is long enough, second'
 
-export const credentialsWithKeys = (...keys: string[]) => ({ keys: new NetworkKeys(keys) })
-
-/** The authentication methods under test. */
-const SECURITY_BY_AUTH_METHOD = {
-  key: () => credentialsWithKeys(NETWORK_KEY),
-  certificate: (name: string): TransportSecurity => {
-    const pem = replicaPem(name)
-    return {
-      ...credentialsWithKeys(NETWORK_KEY),
-      certificates: {
-        currentPems: () => pem,
-        certificatePort: 0,
-        offsetFromReplicaPort: 0,
-        rejectsNetworkKey: true,
-      },
-    }
-  },
-  plain: (): TransportSecurity => 'plain',
-}
-/** The authentication method used by members whose options do not set one. */
-let currentAuthMethod: keyof typeof SECURITY_BY_AUTH_METHOD = 'key'
-
-/** Registers the test once per authentication method. */
-export const testEachAuthMethod = (name: string, body: () => Promise<void>): void => {
-  for (const one of Object.keys(SECURITY_BY_AUTH_METHOD) as (typeof currentAuthMethod)[])
-    test(`${name} (${one})`, () => {
-      currentAuthMethod = one
-      return body()
-    })
-}
+export const networkKeysOf = (...keys: string[]) => new NetworkKeys(keys)
 
 /** Returns a minimal raftpb.Message: type, to, from, term and a marker. */
 export const raftMessageOf = (type: number, marker: number, term = 1): Uint8Array =>
@@ -97,7 +65,7 @@ export class TestMember implements TransportCallbacks {
     this.transport = new TcpTransport({
       localIdentity: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 },
       listen: this.address,
-      security: SECURITY_BY_AUTH_METHOD[currentAuthMethod](`r${id}`),
+      networkKeys: networkKeysOf(NETWORK_KEY),
       callbacks: this,
       now: () => performance.now(),
       random: () => 0.5,
@@ -180,7 +148,7 @@ export class TestMember implements TransportCallbacks {
 }
 
 /**
- * Opens a raw plaintext connection. The test sends frames itself, and `nextFrameKind` returns the kind of
+ * Opens a TLS connection. The test sends frames itself, and `nextFrameKind` returns the kind of
  * each response.
  */
 export const openRawConnection = async (
@@ -190,7 +158,7 @@ export const openRawConnection = async (
   nextFrameKind(): Promise<string>
   close(): void
 }> => {
-  const socket = connect(port, '127.0.0.1')
+  const socket = connect(port, '127.0.0.1', pskClientOptions(derivePsk(NETWORK_KEY)))
   const decoder = new FrameDecoder(65_536)
   const received: string[] = []
   let wake = (): void => {}
@@ -205,7 +173,7 @@ export const openRawConnection = async (
     received.push('closed')
     wake()
   })
-  await new Promise<void>((resolve) => socket.once('connect', () => resolve()))
+  await new Promise<void>((resolve) => socket.once('secureConnect', () => resolve()))
   const { high, low } = clusterIdPrefixWords(CLUSTER_ID)
   return {
     send: (kind, from, to, body = new Uint8Array(0)) => {

@@ -2,7 +2,9 @@
 // reported.
 
 import assert from 'node:assert/strict'
-import { type AddressInfo, createServer } from 'node:net'
+import type { AddressInfo } from 'node:net'
+import { test } from 'node:test'
+import { createServer as createTlsServer } from 'node:tls'
 import { MSG_APP, MSG_APP_RESP, MSG_HEARTBEAT, MSG_VOTE } from '@skep/raft/message.ts'
 import { TimestampEchoes } from './frames/echo.ts'
 import {
@@ -14,32 +16,30 @@ import {
 } from './frames/frame.ts'
 import { VERDICT_BATCH_REJECTED } from './frames/frame-body.ts'
 import { BATCH_SEND_QUEUE_LIMIT_BYTES } from './peer.ts'
-import { CLUSTER_ID, raftMessageOf, TestMember, testEachAuthMethod, withMembers } from './tcp.case.ts'
+import { pskServerOptions } from './psk.ts'
+import { CLUSTER_ID, NETWORK_KEY, networkKeysOf, raftMessageOf, TestMember, withMembers } from './tcp.case.ts'
 
-testEachAuthMethod(
-  'delivers Raft messages, batches and batch verdicts to their recipients, in order per connection',
-  () =>
-    withMembers([{}, {}, {}], async (a, b, c) => {
-      for (let i = 0; i < 100; i++) {
-        a!.transport.send(i, 2, raftMessageOf(MSG_APP, i))
-        assert.equal(a!.transport.sendBatch(0, 2, 7, i, new Uint8Array(i)), true)
-      }
-      a!.transport.send(0, 3, raftMessageOf(MSG_VOTE, 1))
-      c!.transport.sendBatchVerdict(0, 1, 7, 5, VERDICT_BATCH_REJECTED)
-      await b!.waitUntil(() => b!.receivedFrames.length === 200)
-      await c!.waitUntil(() => c!.receivedFrames.length === 1)
-      await a!.waitUntil(() => a!.receivedFrames.length === 1)
-      const expected = Array.from({ length: 100 }, (_, i) => [
-        `1: raft ${i} 3/${i}`,
-        `1: batch 7.${i} ${i} bytes`,
-      ])
-      assert.deepEqual(b!.receivedFrames, expected.flat())
-      assert.deepEqual(c!.receivedFrames, ['1: raft 0 5/1'])
-      assert.deepEqual(a!.receivedFrames, ['3: notice 7.5 1'])
-    }),
-)
+test('delivers Raft messages, batches and batch verdicts to their recipients, in order per connection', () =>
+  withMembers([{}, {}, {}], async (a, b, c) => {
+    for (let i = 0; i < 100; i++) {
+      a!.transport.send(i, 2, raftMessageOf(MSG_APP, i))
+      assert.equal(a!.transport.sendBatch(0, 2, 7, i, new Uint8Array(i)), true)
+    }
+    a!.transport.send(0, 3, raftMessageOf(MSG_VOTE, 1))
+    c!.transport.sendBatchVerdict(0, 1, 7, 5, VERDICT_BATCH_REJECTED)
+    await b!.waitUntil(() => b!.receivedFrames.length === 200)
+    await c!.waitUntil(() => c!.receivedFrames.length === 1)
+    await a!.waitUntil(() => a!.receivedFrames.length === 1)
+    const expected = Array.from({ length: 100 }, (_, i) => [
+      `1: raft ${i} 3/${i}`,
+      `1: batch 7.${i} ${i} bytes`,
+    ])
+    assert.deepEqual(b!.receivedFrames, expected.flat())
+    assert.deepEqual(c!.receivedFrames, ['1: raft 0 5/1'])
+    assert.deepEqual(a!.receivedFrames, ['3: notice 7.5 1'])
+  }))
 
-testEachAuthMethod('sends the frames of one loop iteration in one write and delivers them together', () =>
+test('sends the frames of one loop iteration in one write and delivers them together', () =>
   withMembers([{}, {}], async (a, b) => {
     const before = a!.peerStatusOf(2)!
     const { socketReadCount } = b!
@@ -55,10 +55,9 @@ testEachAuthMethod('sends the frames of one loop iteration in one write and deli
     a!.transport.send(0, 2, raftMessageOf(MSG_APP, 2))
     await b!.waitUntil(() => b!.receivedFrames.length === 52)
     assert.equal(a!.peerStatusOf(2)!.writes - after.writes, 1)
-  }),
-)
+  }))
 
-testEachAuthMethod('delivers large messages intact', () =>
+test('delivers large messages intact', () =>
   withMembers([{}, {}], async (a, b) => {
     const large = new Uint8Array(9_000_000)
     large.set(raftMessageOf(MSG_APP, 9))
@@ -70,10 +69,9 @@ testEachAuthMethod('delivers large messages intact', () =>
     a!.transport.send(0, 2, large)
     await b!.waitUntil(() => b!.receivedFrames.length === 1)
     assert.equal(last, 77)
-  }),
-)
+  }))
 
-testEachAuthMethod('drops and counts Raft messages and rejects batches while disconnected', () =>
+test('drops and counts Raft messages and rejects batches while disconnected', () =>
   withMembers(
     [{}],
     async (a) => {
@@ -88,10 +86,9 @@ testEachAuthMethod('drops and counts Raft messages and rejects batches while dis
       assert.equal(a!.transport.sendBatch(0, 99, 1, 1, new Uint8Array(4)), false)
     },
     true,
-  ),
-)
+  ))
 
-testEachAuthMethod('a full send queue rejects batches first, then drops Raft messages', () =>
+test('a full send queue rejects batches first, then drops Raft messages', () =>
   // On a busy machine, pongs can queue for seconds behind this data, which must not cause a timeout.
   withMembers([{ keepaliveMs: 60_000 }, { keepaliveMs: 60_000 }], async (a, b) => {
     const section = new Uint8Array(1024 * 1024)
@@ -117,38 +114,34 @@ testEachAuthMethod('a full send queue rejects batches first, then drops Raft mes
       Array.from({ length: taken }, (_, i) => `1: batch 1.${i + 1} ${section.length} bytes`),
     )
     assert.notEqual(b!.receivedFrames.at(-1), '1: raft 0 5/1')
-  }),
-)
+  }))
 
-testEachAuthMethod(
-  'sends relay frames only to members that support them, and drops them under backpressure',
-  () => {
-    const at = (id: number, maxClusterVersion: number) => ({
-      localIdentity: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion, incarnation: 1 },
-    })
-    return withMembers([at(1, 3), at(2, 3), at(3, 2)], async (a, b, c) => {
-      const { transport } = a!
-      // Members `b` and `c` each send a frame, from whose header `a` learns their supported cluster versions.
-      for (const other of [b!, c!]) other.transport.send(0, 1, raftMessageOf(MSG_VOTE, 1))
-      await a!.waitUntil(() => a!.receivedFrames.length === 2)
-      assert.deepEqual(transport.relayReachableMemberIds(), [2])
-      assert.equal(transport.sendWebSocketRelay(3, Uint8Array.of(1)), false)
-      let got = 0
-      b!.frameObserver = ({ kind, body }) => {
-        got = kind === WEBSOCKET_RELAY_FRAME ? body.length : -1
-      }
-      assert.equal(transport.sendWebSocketRelay(2, new Uint8Array(60_000)), true)
-      await b!.waitUntil(() => got !== 0)
-      assert.equal(got, 60_000)
-      let sent = 0
-      while (transport.sendWebSocketRelay(2, new Uint8Array(60_000))) sent++
-      // Four 60 kB frames fit in the relay queue, or three if the previous frame is still queued.
-      assert(sent === 3 || sent === 4, `${sent} relay frames were queued, but the limit is 256 KiB`)
-    })
-  },
-)
+test('sends relay frames only to members that support them, and drops them under backpressure', () => {
+  const at = (id: number, maxClusterVersion: number) => ({
+    localIdentity: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion, incarnation: 1 },
+  })
+  return withMembers([at(1, 3), at(2, 3), at(3, 2)], async (a, b, c) => {
+    const { transport } = a!
+    // Members `b` and `c` each send a frame, from whose header `a` learns their supported cluster versions.
+    for (const other of [b!, c!]) other.transport.send(0, 1, raftMessageOf(MSG_VOTE, 1))
+    await a!.waitUntil(() => a!.receivedFrames.length === 2)
+    assert.deepEqual(transport.relayReachableMemberIds(), [2])
+    assert.equal(transport.sendWebSocketRelay(3, Uint8Array.of(1)), false)
+    let got = 0
+    b!.frameObserver = ({ kind, body }) => {
+      got = kind === WEBSOCKET_RELAY_FRAME ? body.length : -1
+    }
+    assert.equal(transport.sendWebSocketRelay(2, new Uint8Array(60_000)), true)
+    await b!.waitUntil(() => got !== 0)
+    assert.equal(got, 60_000)
+    let sent = 0
+    while (transport.sendWebSocketRelay(2, new Uint8Array(60_000))) sent++
+    // Four 60 kB frames fit in the relay queue, or three if the previous frame is still queued.
+    assert(sent === 3 || sent === 4, `${sent} relay frames were queued, but the limit is 256 KiB`)
+  })
+})
 
-testEachAuthMethod('reports a member that exits, and reconnects after it restarts', () =>
+test('reports a member that exits, and reconnects after it restarts', () =>
   withMembers([{}, {}], async (a, b) => {
     await b!.transport.close()
     await a!.waitUntil(() => a!.callbackEvents.filter((e) => e.startsWith('down 2')).length === 3)
@@ -169,12 +162,11 @@ testEachAuthMethod('reports a member that exits, and reconnects after it restart
     } finally {
       await again.transport.close()
     }
-  }),
-)
+  }))
 
-testEachAuthMethod('disconnects and redials a member that stops responding', async () => {
+test('disconnects and redials a member that stops responding', async () => {
   // A server that sends WELCOME and then nothing.
-  const unresponsive = createServer((socket) => {
+  const unresponsive = createTlsServer(pskServerOptions(networkKeysOf(NETWORK_KEY)), (socket) => {
     const frame = new Uint8Array(HEADER_BYTES)
     const head = {
       kind: WELCOME_FRAME,
@@ -194,7 +186,7 @@ testEachAuthMethod('disconnects and redials a member that stops responding', asy
   const { port } = unresponsive.address() as AddressInfo
   try {
     await withMembers(
-      [{ security: 'plain', keepaliveMs: 5, maxMissedKeepalives: 2 }],
+      [{ keepaliveMs: 5, maxMissedKeepalives: 2 }],
       async (a) => {
         a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
         await a!.waitUntil(() => a!.callbackEvents.includes('down 2 control'))
@@ -208,7 +200,7 @@ testEachAuthMethod('disconnects and redials a member that stops responding', asy
   }
 })
 
-testEachAuthMethod('frames carry the term, lease, commit index, disk health and echoed timestamp', () =>
+test('frames carry the term, lease, commit index, disk health and echoed timestamp', () =>
   withMembers([{}, {}], async (a, b) => {
     const echoes = new TimestampEchoes()
     echoes.setTerm(4)
@@ -257,10 +249,9 @@ testEachAuthMethod('frames carry the term, lease, commit index, disk health and 
     b!.transport.sendKeepalive(0, 1)
     await a!.waitUntil(() => a!.receivedFrames.length === 2)
     assert.equal(echoMs, Number.NEGATIVE_INFINITY)
-  }),
-)
+  }))
 
-testEachAuthMethod('delays an empty append and merges it into the next append', () =>
+test('delays an empty append and merges it into the next append', () =>
   withMembers([{ emptyAppendDelayMs: 60_000 }, { emptyAppendDelayMs: 1 }], async (a, b) => {
     const append = new Uint8Array(200)
     append.set(raftMessageOf(MSG_APP, 3))
@@ -274,10 +265,9 @@ testEachAuthMethod('delays an empty append and merges it into the next append', 
     b!.transport.send(0, 1, raftMessageOf(MSG_APP, 4))
     await a!.waitUntil(() => a!.receivedFrames.length === 1)
     assert.deepEqual(a!.receivedFrames, ['2: raft 0 3/4'])
-  }),
-)
+  }))
 
-testEachAuthMethod('dials a moved member at its new address and disconnects a removed member', () =>
+test('dials a moved member at its new address and disconnects a removed member', () =>
   withMembers([{}, {}], async (a, b) => {
     const moved = new TestMember(2, { localIdentity: { ...localIdentityOf(2), incarnation: 2 } })
     await moved.open()
@@ -299,10 +289,9 @@ testEachAuthMethod('dials a moved member at its new address and disconnects a re
     } finally {
       await moved.transport.close()
     }
-  }),
-)
+  }))
 
-testEachAuthMethod('resolves host names on every dial', async () => {
+test('resolves host names on every dial', async () => {
   const at = { host: '127.0.0.1' }
   const lookups: string[] = []
   const lookup = (
@@ -340,7 +329,7 @@ testEachAuthMethod('resolves host names on every dial', async () => {
   )
 })
 
-testEachAuthMethod('dials a member with a stale DNS record at the address that it connected from', () =>
+test('dials a member with a stale DNS record at the address that it connected from', () =>
   withMembers(
     [{}, {}],
     async (a, b) => {
@@ -353,10 +342,9 @@ testEachAuthMethod('dials a member with a stale DNS record at the address that i
       await b!.waitUntil(() => b!.receivedFrames.length === 1)
     },
     true,
-  ),
-)
+  ))
 
-testEachAuthMethod('falls back to the host name if another replica listens at the observed address', () =>
+test('falls back to the host name if another replica listens at the observed address', () =>
   withMembers(
     [{}, {}, {}],
     async (a, _, c) => {
@@ -377,16 +365,14 @@ testEachAuthMethod('falls back to the host name if another replica listens at th
       }
     },
     true,
-  ),
-)
+  ))
 
-testEachAuthMethod('measures the round-trip time with every keepalive', () =>
+test('measures the round-trip time with every keepalive', () =>
   withMembers([{ keepaliveMs: 5 }, {}], async (a) => {
     await a!.waitUntil(() => a!.peerStatusOf(2)!.rttMs !== null)
     assert.ok(a!.peerStatusOf(2)!.rttMs! >= 0)
     assert.equal(a!.peerStatusOf(2)!.maxClusterVersion, 1)
-  }),
-)
+  }))
 
 const localIdentityOf = (id: number) => ({
   clusterId: '0123456789abcdef0123456789abcdef',

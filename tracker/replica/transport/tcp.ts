@@ -1,9 +1,9 @@
 // The TCP transport between replicas. Dials the other members, accepts their connections, and pings to detect
-// dead ones. A network key is required, except in plaintext mode for benchmarks.
+// dead ones.
 
-import type { AddressInfo, LookupFunction, Server } from 'node:net'
+import { once } from 'node:events'
+import type { AddressInfo, LookupFunction } from 'node:net'
 import { type AcceptOptions, Acceptor } from './accept.ts'
-import type { DialFailure, DialRoute, TransportSecurity } from './auth/security.ts'
 import { formatAddress } from './dial.ts'
 import { FrameWriter } from './frame-writer.ts'
 import { WireClock } from './frames/echo.ts'
@@ -23,13 +23,14 @@ import type {
 import { StreamFailed } from './frames/types.ts'
 import { identityResponse, isIdentityQuery } from './identity.ts'
 import { PeerConnections } from './peer.ts'
+import type { NetworkKeys, Psk } from './psk.ts'
 import { RejectionLog } from './rejections.ts'
 
 export type TcpOptions = {
   readonly localIdentity: LocalIdentity
   /** Listen address. Port 0 picks a free port. */
   readonly listen: Address
-  readonly security: TransportSecurity
+  readonly networkKeys: NetworkKeys
   readonly callbacks: TransportCallbacks
   /** Monotonic clock in milliseconds. */
   readonly now: () => number
@@ -64,33 +65,24 @@ export class TcpTransport implements ClusterTransport {
   tryTakeOver: AcceptOptions['tryTakeOver'] = () => false
 
   constructor(options: TcpOptions) {
-    const { localIdentity, security, callbacks, now, random } = options
-    if (security !== 'plain' && security.keys.accepted.length === 0)
-      throw new Error('no network key is configured')
+    const { localIdentity, networkKeys, callbacks, now, random } = options
     this.options = options
     this.wireClock = new WireClock(now(), random())
     this.frameWriter = new FrameWriter(localIdentity, this.wireClock, now, callbacks)
     this.clusterIdPrefix = clusterIdPrefixWords(localIdentity.clusterId)
     this.lastLivenessCheckAtMs = now()
     this.acceptor = new Acceptor({
-      security,
+      networkKeys,
       rejectionLog: this.rejectionLog,
       frameWriter: this.frameWriter,
       now,
       trafficCountersOf: (member) => this.connectionsByMemberId.get(member)?.counters ?? null,
-      memberNameAndHostOf: (member) => {
-        const { name = '', address } = this.connectionsByMemberId.get(member)?.peer ?? {}
-        return name === '' ? null : { name, host: address!.host }
-      },
       deadAfterSilenceMs: options.keepaliveMs * (options.maxMissedKeepalives + 1),
       rejectionForHello: (hello, rival) => {
         const cut = this.connectionsByMemberId.get(hello.from)?.injectedFault?.cut
         if (cut === 'in' || cut === 'both')
           return { code: 'injected fault', message: 'blocked by an injected fault' }
-        const rejection = callbacks.rejectionForHello(hello, rival)
-        if (rejection === null)
-          this.connectionsByMemberId.get(hello.from)?.setPeerCertificatePort(hello.tlsPort ?? 0)
-        return rejection
+        return callbacks.rejectionForHello(hello, rival)
       },
       onMemberStarted: (member, incarnation, from) => {
         callbacks.onMemberStarted(member, incarnation)
@@ -106,16 +98,13 @@ export class TcpTransport implements ClusterTransport {
     })
   }
 
-  /** Starts listening and resolves with the bound address. Rejects if a port cannot be bound. */
+  /** Starts listening and resolves with the bound address. Rejects if the port cannot be bound. */
   async listen(): Promise<Address> {
-    const { listen, security } = this.options
-    const [first, second] = this.acceptor.servers
-    const port = await listenOn(first!, listen)
-    const tlsPort = security === 'plain' ? undefined : security.certificates?.certificatePort
-    if (second !== undefined && tlsPort !== undefined)
-      this.frameWriter.certificatePort = await listenOn(second, { host: listen.host, port: tlsPort })
+    const { listen } = this.options
+    const { server } = this.acceptor
+    await once(server.listen(listen), 'listening')
     this.pingTimer = setInterval(() => this.checkLiveness(), this.options.keepaliveMs)
-    return { host: listen.host, port }
+    return { host: listen.host, port: (server.address() as AddressInfo).port }
   }
 
   async close(): Promise<void> {
@@ -236,17 +225,10 @@ export class TcpTransport implements ClusterTransport {
     return this.rejectionLog.recentRejections
   }
 
-  /**
-   * Records an outgoing connection that failed because of a different network key or a rejected certificate.
-   */
-  recordAuthenticationFailure(
-    { message, wrongKey, certificate = false }: DialFailure,
-    route: DialRoute,
-    name: string,
-  ): void {
-    const identity = typeof route.auth === 'string' ? '' : route.auth.identity
-    const dial = { from: formatAddress(route.address), name, identity, message }
-    this.rejectionLog.add({ ...dial, outgoing: true, wrongKey, certificate }, this.options.now())
+  /** Records an outgoing connection that failed because the peer has a different network key. */
+  recordWrongKey(address: Address, { identity }: Psk, name = ''): void {
+    const dial = { from: formatAddress(address), name, identity, message: 'wrong network key' }
+    this.rejectionLog.add({ ...dial, outgoing: true, wrongKey: true }, this.options.now())
   }
 
   private handleFrame(frame: Frame): void {
@@ -279,17 +261,25 @@ export class TcpTransport implements ClusterTransport {
     // one check.
     if (wasPaused) return
     for (const connection of this.connectionsByMemberId.values()) connection.checkLiveness(nowMs)
-    this.acceptor.closeIdleAndUntrusted(nowMs)
+    this.acceptor.closeIdle(nowMs)
     this.frameWriter.flush()
   }
 
   private createPeerConnections(peer: Peer): PeerConnections {
-    const { security, lookup, now, random, keepaliveMs, maxMissedKeepalives, emptyAppendDelayMs, callbacks } =
-      this.options
+    const {
+      networkKeys,
+      lookup,
+      now,
+      random,
+      keepaliveMs,
+      maxMissedKeepalives,
+      emptyAppendDelayMs,
+      callbacks,
+    } = this.options
     const connection: PeerConnections = new PeerConnections(peer, {
       frameWriter: this.frameWriter,
       wireClock: this.wireClock,
-      security,
+      networkKeys,
       lookup,
       now,
       random,
@@ -299,14 +289,13 @@ export class TcpTransport implements ClusterTransport {
       emptyAppendDelayMs: emptyAppendDelayMs ?? 0,
       onChannelUp: (channel) => {
         this.acceptor.recordAuthenticatedAddress(connection.remoteAddressOf(channel))
-        const { address, auth } = connection.dialRouteOf(channel) ?? { address: peer.address, auth: 'plain' }
-        const what = auth === 'certificate' ? auth : 'key'
-        this.rejectionLog.clearAuthFailuresOf(formatAddress(address), peer.name, what, true)
+        const address = connection.dialedAddressOf(channel)
+        this.rejectionLog.clearAuthFailuresOf(formatAddress(address), peer.name, true)
         callbacks.onChannelUp(peer.id, channel)
       },
       onChannelDown: (channel, reason) => callbacks.onChannelDown(peer.id, channel, reason),
       onRejectedByPeer: (rejection: Rejection) => callbacks.onRejectedByMember(peer.id, rejection),
-      onAuthenticationFailure: (failure, by) => this.recordAuthenticationFailure(failure, by, peer.name),
+      onWrongKey: (address, key) => this.recordWrongKey(address, key, peer.name),
       onStateChanged: () => callbacks.onConnectionStateChanged(peer.id),
     })
     return connection
@@ -315,13 +304,3 @@ export class TcpTransport implements ClusterTransport {
 
 const isSamePeer = (a: Peer, b: Peer): boolean =>
   a.name === b.name && a.address.host === b.address.host && a.address.port === b.address.port
-
-/** Starts listening and resolves with the bound port. */
-const listenOn = (server: Server, { host, port }: Address): Promise<number> =>
-  new Promise((resolve, reject) => {
-    server.once('error', reject)
-    server.listen({ host, port }, () => {
-      server.off('error', reject)
-      resolve((server.address() as AddressInfo).port)
-    })
-  })

@@ -31,7 +31,6 @@ const PER_REPLICA_CONFIG_KEYS: readonly ConfigKey[] = [
     'healthPort',
     'controlPort',
     'replicaPort',
-    'replicaTlsPort',
     'replicaHost',
     'udpWorkerCount',
     'logFormat',
@@ -135,7 +134,6 @@ const portsOfReplica = (config: TrackerConfig, i: number) => ({
   healthPort: portOfReplica(config.healthPort, i),
   controlPort: portOfReplica(config.controlPort, i),
   replicaPort: portOfReplica(config.replicaPort, i),
-  replicaTlsPort: config.replicaTlsCertFile === null ? null : portOfReplica(config.replicaTlsPort, i),
 })
 
 const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
@@ -149,8 +147,6 @@ const commandLineArgsForOption = (key: ConfigKey, value: unknown): string[] =>
 
 function assertNoPortCollisions(config: TrackerConfig, numbers: readonly number[]): void {
   assertPortsDistinct(config, numbers, ['httpPort', 'healthPort', 'controlPort', 'replicaPort'])
-  if (config.replicaTlsCertFile !== null)
-    assertPortsDistinct(config, numbers, ['controlPort', 'replicaPort', 'replicaTlsPort'])
   assertPortsDistinct(config, numbers, ['udpPort', 'proxiedUdpPort'])
 }
 
@@ -158,15 +154,7 @@ function assertNoPortCollisions(config: TrackerConfig, numbers: readonly number[
 function assertPortsDistinct(
   config: TrackerConfig,
   numbers: readonly number[],
-  keys: readonly (
-    | 'httpPort'
-    | 'healthPort'
-    | 'controlPort'
-    | 'replicaPort'
-    | 'replicaTlsPort'
-    | 'udpPort'
-    | 'proxiedUdpPort'
-  )[],
+  keys: readonly ('httpPort' | 'healthPort' | 'controlPort' | 'replicaPort' | 'udpPort' | 'proxiedUdpPort')[],
 ): void {
   const usedPorts = new Map<number, string>()
   for (const key of keys)

@@ -220,14 +220,9 @@ async function waitInStandby(
 function logFatalAndGetExitCode(error: unknown, config: TrackerConfig, log: Logger): number {
   const { code, syscall } = error as NodeJS.ErrnoException
   if (error instanceof ReplicaFailed && error.kind === 'port') {
-    const isTlsPort =
-      config.replicaTlsCertFile !== null && error.message.includes(`:${config.replicaTlsPort}`)
-    const [port, flag] = isTlsPort
-      ? [config.replicaTlsPort, '--replica-tls-port']
-      : [config.replicaPort, '--replica-port']
     const reason = `cannot be opened: ${error.message}`
     log.fatal(
-      `replica port ${port} on ${config.replicaHost} ${reason}; change it with ${flag} or --replica-host`,
+      `replica port ${config.replicaPort} on ${config.replicaHost} ${reason}; change it with --replica-port or --replica-host`,
     )
     return UNAVAILABLE
   }

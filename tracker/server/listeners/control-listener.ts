@@ -31,7 +31,6 @@ import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ProbeResult, StatsPath } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { controlApiHostNamesOf } from '../components.ts'
-import type { CertificateState } from '../stats/metrics.ts'
 import type { PublicTlsSettings } from './tls.ts'
 
 /** The operations of a replica that is a running cluster member. The control API delegates to them. */
@@ -46,8 +45,6 @@ export type RunningMember = JoinedReplicaOperations & {
 
 type WatchedConfigFile = {
   readonly error: string
-  /** Returns all warnings about the file, including `error`. */
-  warnings?(): string[]
   stop(): void
 }
 
@@ -56,7 +53,7 @@ const STANDBY_NOT_READY_REASON = 'in standby until skep ctl start'
 class ControlListener implements ControlledReplica {
   private readonly name: string
   private readonly version: string
-  private readonly tls: PublicTlsSettings | null
+  readonly tls: PublicTlsSettings | null
   /** The active network keys. They stay valid if their file becomes unreadable. */
   readonly watchedNetworkKeys: WatchedNetworkKeys
   /** Tokens that the control API accepts. */
@@ -66,8 +63,6 @@ class ControlListener implements ControlledReplica {
   private nextStopOrStartRequest = Promise.withResolvers<StopOrStartRequest>()
   watchedFiles: WatchedConfigFile[] = []
   readonly overridableConfig: OverridableConfig
-  /** The certificate for connections to other replicas, or null if only the network key is used. */
-  replicaTls: CertificateState | null = null
   private runningMember: RunningMember | null = null
   private notMemberReason = 'reading the Raft log'
   /** True if the replica is in standby: stopped, but able to start again. */
@@ -122,7 +117,6 @@ class ControlListener implements ControlledReplica {
     for (const file of this.watchedFiles) file.stop()
     this.watchedFiles = []
     this.runningMember = null
-    this.replicaTls = null
     this.draining = false
     this.inStandby = true
     if (!this.isExiting) {
@@ -145,14 +139,6 @@ class ControlListener implements ControlledReplica {
   /** Registers a watched file. Its errors appear in the status, and it is watched until the replica stops. */
   registerWatchedFile(file: WatchedConfigFile): void {
     this.watchedFiles.push(file)
-  }
-
-  /** Returns the active certificates, keyed by purpose. */
-  certificates(): Readonly<Record<string, CertificateState>> {
-    return {
-      ...(this.tls === null ? {} : { public: this.tls.certificate }),
-      ...(this.replicaTls === null ? {} : { replica: this.replicaTls }),
-    }
   }
 
   /** Enables all control API calls once the replica is a running cluster member. */
@@ -205,14 +191,17 @@ class ControlListener implements ControlledReplica {
   }
 
   async status(): Promise<StatusMessage> {
-    const certificates = Object.entries(this.certificates()).map(([use, { expiresAt, error }]) =>
-      create(CertificateSchema, { use, error, expiresAt: BigInt(Math.floor(expiresAt / 1000)) }),
-    )
+    const loaded = this.tls?.certificate
+    const certificate =
+      loaded &&
+      create(CertificateSchema, {
+        error: loaded.error,
+        expiresAt: BigInt(Math.floor(loaded.expiresAt / 1000)),
+      })
     const networkKeys = this.watchedNetworkKeys.keys.map(networkKeyFingerprint)
-    const own = { networkKeys, certificates, draining: this.draining }
-    const warnings = [this.watchedNetworkKeys, ...this.watchedFiles].flatMap(
-      (file: WatchedConfigFile) =>
-        file.warnings?.() ?? (file.error === '' ? [] : [`${file.error}. The previous content stays active`]),
+    const own = { networkKeys, certificate, draining: this.draining }
+    const warnings = [this.watchedNetworkKeys, ...this.watchedFiles].flatMap(({ error }) =>
+      error === '' ? [] : [`${error}. The previous content stays active`],
     )
     warnings.push(...(this.tls?.certificate.warnings() ?? []), ...(this.server?.warnings() ?? []))
     if (this.runningMember === null)

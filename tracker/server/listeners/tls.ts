@@ -1,5 +1,4 @@
-// Loads and watches the TLS certificate shared by the HTTP port and the control API. For connections between
-// replicas, see tracker/server/startup/replica-tls.ts.
+// Loads and watches the TLS certificate shared by the HTTP port and the control API.
 
 import type { Logger } from '@skep/cli/log.ts'
 import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'

@@ -17,7 +17,6 @@ import {
 import type { OpenControlListener } from '../listeners/control-listener.ts'
 import { openStartupServer } from '../listeners/startup-server.ts'
 import { openPeersFile } from './peers-file.ts'
-import { openReplicaTls } from './replica-tls.ts'
 
 export type MemberStartupOptions = {
   readonly config: TrackerConfig
@@ -47,16 +46,6 @@ export async function startReplicaAndAwaitMembership(
   const { watchedNetworkKeys } = controlListener
   const seedAddressUpdates = await openPeersFile(config.peersFile, options.signal)
   if (seedAddressUpdates !== null) controlListener.registerWatchedFile(seedAddressUpdates)
-  const certificateUpdates = await openReplicaTls(config, options.signal)
-  if (certificateUpdates !== null) controlListener.registerWatchedFile(certificateUpdates)
-  controlListener.replicaTls = certificateUpdates
-  certificateUpdates?.subscribe(() => {
-    const until = new Date(certificateUpdates.expiresAt).toISOString()
-    log.info(
-      { expiresAt: until, authorities: certificateUpdates.trustedCaCount },
-      'replica TLS certificate reloaded',
-    )
-  })
   const startupServer = openStartupServer({
     hosts,
     port: config.httpPort,
@@ -77,13 +66,8 @@ export async function startReplicaAndAwaitMembership(
     onStatusMessage,
     onWarning: (message: string) => log.warn(message),
   }
-  const watched = { networkKeyUpdates: watchedNetworkKeys, seedAddressUpdates, certificateUpdates }
-  const cluster = clusterOptionsOf(
-    config,
-    watchedNetworkKeys.keys,
-    seedAddressUpdates?.value ?? null,
-    certificateUpdates?.pem ?? null,
-  )
+  const watched = { networkKeyUpdates: watchedNetworkKeys, seedAddressUpdates }
+  const cluster = clusterOptionsOf(config, watchedNetworkKeys.keys, seedAddressUpdates?.value ?? null)
   const bootstrap = {
     bootstrapSettings: bootstrapSettingsOf(config),
     servingStateBuffer,

@@ -218,7 +218,7 @@ function startBackupsAndStatusReporting(
     controlApiCounters: () => controlListener.controlServerCounters(),
     log,
     startupWarnings: warnings,
-    certificates: () => controlListener.certificates(),
+    certificate: controlListener.tls?.certificate ?? null,
     isDraining: () => controlListener.draining,
     accessListErrors: lists.errorsByList,
   })

@@ -72,7 +72,7 @@ export type MetricSources = {
   readonly httpCounters: () => Record<string, number>
   readonly webSocketCounters: () => Record<string, number>
   readonly controlApiCounters: () => Record<string, number>
-  readonly certificates: () => Readonly<Record<string, CertificateState>>
+  readonly certificate: CertificateState | null
   /** Returns the number of log lines that could not be written since startup. */
   readonly droppedLogLineCount: () => number
   /** Returns the load error of each access list file (allow, deny, networks), or '' for one that loaded. */
@@ -97,7 +97,7 @@ type MetricValues = {
   readonly httpCounters: Record<string, number>
   readonly webSocketCounters: Record<string, number>
   readonly controlApiCounters: Record<string, number>
-  readonly certificates: Readonly<Record<string, CertificateState>>
+  readonly certificate: CertificateState | null
   readonly droppedLogLineCount: number
   readonly accessListErrors: Readonly<Record<string, string>>
   readonly backupStats: BackupStats | null
@@ -166,11 +166,6 @@ const metricReaderOfReplicaStats =
   (read: (replica: ReplicaStats) => number): Metric['read'] =>
   ({ replicaStats }) =>
     replicaStats === null ? null : read(replicaStats)
-
-const metricReaderPerCertificate =
-  (read: (certificate: CertificateState) => number): Metric['read'] =>
-  ({ certificates }) =>
-    Object.fromEntries(Object.entries(certificates).map(([use, certificate]) => [use, read(certificate)]))
 
 export const METRICS: readonly Metric[] = [
   defineGauge('skep_info', 'Always 1; the label holds the version', (f) => ({ [f.version]: 1 }), 'version'),
@@ -250,15 +245,13 @@ export const METRICS: readonly Metric[] = [
   ),
   defineGauge(
     'skep_tls_certificate_expiry_seconds',
-    'Unix time at which the active certificate expires; use is public (HTTP and control API) or replica',
-    metricReaderPerCertificate(({ expiresAt }) => expiresAt / 1000),
-    'use',
+    'Unix time at which the active certificate expires',
+    ({ certificate }) => certificate && certificate.expiresAt / 1000,
   ),
   defineGauge(
     'skep_tls_certificate_error',
     '1 while the certificate files are unusable and the previous certificate stays active',
-    metricReaderPerCertificate(({ error }) => (error === '' ? 0 : 1)),
-    'use',
+    ({ certificate }) => certificate && Number(certificate.error !== ''),
   ),
   defineGauge(
     'skep_pending_requests',
@@ -447,7 +440,7 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
         httpCounters: sources.httpCounters(),
         webSocketCounters: sources.webSocketCounters(),
         controlApiCounters: sources.controlApiCounters(),
-        certificates: sources.certificates(),
+        certificate: sources.certificate,
         droppedLogLineCount: sources.droppedLogLineCount(),
         accessListErrors: sources.accessListErrors(),
         backupStats: sources.backupStats(),

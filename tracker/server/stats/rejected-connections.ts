@@ -42,16 +42,13 @@ const formatAttempts = ({ count, sinceMs }: RejectedConnectionRecord): string =>
   return `${count} times in ${seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`}`
 }
 
-/**
- * Returns a function that logs each replica with a wrong network key or an invalid certificate once, with
- * rate limiting.
- */
+/** Returns a function that logs each replica with a wrong network key once, with rate limiting. */
 export function createRejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => void {
   const logged = new Set<string>()
   let loggedMs = Number.NEGATIVE_INFINITY
   return ({ rejectedConnections, networkKeyFingerprint }) => {
     const rejected = rejectedConnections
-      .filter((rejection) => rejection.wrongKey || rejection.certificate)
+      .filter((rejection) => rejection.wrongKey)
       .map((rejection) => ({ dial: rejection, who: rejectionDeduplicationKey(rejection) }))
     // Forget replicas that are no longer among the rejected connections, so that they can be logged again.
     for (const key of logged) if (!rejected.some((k) => k.who === key)) logged.delete(key)

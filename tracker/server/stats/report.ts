@@ -50,8 +50,8 @@ export type StatusReporterOptions = {
   readonly floodWarnings: () => string[]
   /** Returns the control API server's counters. */
   readonly controlApiCounters: CountersGetter
-  /** Returns the active TLS certificates, keyed by purpose: `public` or `replica`. */
-  readonly certificates: () => Readonly<Record<string, CertificateState>>
+  /** Null without TLS. */
+  readonly certificate: CertificateState | null
   readonly log: Logger
   /** Warnings about the configuration and the host, collected once at startup. */
   readonly startupWarnings: readonly string[]
@@ -106,7 +106,7 @@ export function startStatusReporter(options: StatusReporterOptions): StatusRepor
   }
   const metrics = createMetrics(metricSourcesOf(sources))
   const shardRoutes = new ShardRoutes(store)
-  const httpsOnly = config.tls === 'required' && 'public' in options.certificates()
+  const httpsOnly = config.tls === 'required' && options.certificate !== null
   return {
     httpStatusHandlers: {
       stats: () => statsJsonOf(sources),

@@ -40,8 +40,8 @@ export type StatsSources = {
   /** Returns the WebSocket front end's counters. */
   readonly webSocketCounters: () => Readonly<Record<string, number>>
   readonly controlApiCounters: () => Readonly<Record<string, number>>
-  /** Returns the active TLS certificates, keyed by purpose: `public` or `replica`. */
-  readonly certificates: () => Readonly<Record<string, CertificateState>>
+  /** Null without TLS. */
+  readonly certificate: CertificateState | null
   /** Returns the result of the readiness probe. */
   readonly checkReadiness: () => { readonly ok: boolean; readonly reason: string }
   /** Returns smoothed responses per second. */
@@ -277,7 +277,7 @@ export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
   httpCounters: sources.httpCounters,
   webSocketCounters: sources.webSocketCounters,
   controlApiCounters: sources.controlApiCounters,
-  certificates: sources.certificates,
+  certificate: sources.certificate,
   droppedLogLineCount: () => STANDARD_OUTPUT.droppedLines,
   accessListErrors: sources.accessListErrors,
   backupStats: sources.backups.stats,

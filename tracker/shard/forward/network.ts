@@ -1,7 +1,7 @@
 // Connects the links, the forwarder and the executor on the replica thread, and schedules them.
 
 import type { MessagePort } from 'node:worker_threads'
-import type { TransportSecurity } from '../../replica/transport/auth/security.ts'
+import type { NetworkKeys } from '../../replica/transport/psk.ts'
 import type { TcpTransport } from '../../replica/transport/tcp.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
@@ -43,7 +43,7 @@ export type ShardNetworkOptions = ShardFrontEnds & {
   /** The rings through which the executor's changes enter the log. */
   readonly rings: FrontEndRingBuffers
   readonly transport: Pick<TcpTransport, 'tryTakeOver'>
-  readonly security: TransportSecurity
+  readonly networkKeys: NetworkKeys
   readonly requestTimeoutMs: number
 }
 
@@ -70,13 +70,13 @@ export class ShardNetwork {
   private isClosed = false
 
   constructor(options: ShardNetworkOptions) {
-    const { queues, security } = options
+    const { queues, networkKeys } = options
     const routes = new ShardRoutes(options.store)
     this.options = options
     this.routes = routes
     this.commonWords = new Int32Array(queues[0]!.common)
     this.links = new ShardLinks({
-      security,
+      networkKeys,
       routes,
       isServing: () => options.replicaStatus.canServeReads(monotonicMs()),
       onChannel: (address, channel) => this.channels.accept(address, channel),

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
-import { NetworkKeys } from '../../replica/transport/auth/psk.ts'
 import type { TransportCallbacks } from '../../replica/transport/frames/types.ts'
+import { NetworkKeys } from '../../replica/transport/psk.ts'
 import { TcpTransport } from '../../replica/transport/tcp.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
@@ -27,12 +27,11 @@ async function startReplica(
   key = 'key',
 ) {
   const keys = new NetworkKeys([key])
-  const security = { keys }
   const callbacks = { onQuery: async () => new Uint8Array(0), onIncomingRejected: () => {} }
   const transport = new TcpTransport({
     localIdentity: { clusterId: '', id: 0, name: 'r', maxClusterVersion: 6, incarnation: 0 },
     listen: { host: '127.0.0.1', port: 0 },
-    security,
+    networkKeys: keys,
     callbacks: callbacks as Partial<TransportCallbacks> as TransportCallbacks,
     now: monotonicMs,
     random: Math.random,
@@ -42,7 +41,7 @@ async function startReplica(
   const state = { isServing: true }
   const routes = { isSharded: true, localShard, deploymentId, version: 1, shards: () => shards }
   const links = new ShardLinks({
-    security,
+    networkKeys: keys,
     routes,
     isServing: () => state.isServing,
     onChannel: (address, channel) => channels.accept(address, channel),
@@ -100,6 +99,12 @@ test('a replica with another network key or of another deployment gets no link',
   await assert.rejects(callFrom(OTHER_DEPLOYMENT_ID, 'key'), /belongs to another deployment/)
 })
 
+test('during a key rotation, a link falls back to a key that the other replica has', async (t) => {
+  const [caller, { address }] = [await startReplica(t, [], 0), await startReplica(t, [], 1)]
+  caller.keys.replace(['new key', 'key'])
+  assert.equal(await caller.channels.callJson(address, 'address', null), address)
+})
+
 for (const side of ['dialing', 'accepting'] as const) {
   test(`a link carries nothing after the ${side} replica removes its key`, async (t) => {
     const replicas = { dialing: await startReplica(t, [], 0), accepting: await startReplica(t, [], 1) }
@@ -123,7 +128,7 @@ for (const side of ['dialing', 'accepting'] as const) {
     // The accepting replica looks up the key when the ClientHello arrives.
     const findAndRemove = () => {
       queueMicrotask(() => replicas[side].keys.replace(['new key']))
-      return keys.accepted[0]
+      return keys.primary
     }
     t.mock.method(keys, 'find', findAndRemove, { times: 1 })
     await assert.rejects(replicas.dialing.channels.callJson(address, 'address', null), /is unavailable/)

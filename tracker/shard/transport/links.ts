@@ -5,13 +5,9 @@
 import type { Socket } from 'node:net'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import { sendQueryFrame } from '../../replica/membership/bootstrap/probe.ts'
-import {
-  dialRoutesTo,
-  nextRouteIndex,
-  type TransportSecurity,
-} from '../../replica/transport/auth/security.ts'
 import { FramedConnection, newTrafficCounters } from '../../replica/transport/connection.ts'
 import { dial } from '../../replica/transport/dial.ts'
+import type { NetworkKeys, Psk } from '../../replica/transport/psk.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { Channel, ChannelAddress, ChannelRouter } from './channels.ts'
 import { Link, type LinkHandlers, PING, PONG, REQUESTS, RESPONSES } from './link.ts'
@@ -31,7 +27,7 @@ const MAX_WAITING_CHANNELS = 16_384
 const UNUSED_LINK_TIMEOUT_MS = 30_000
 
 export type LinksOptions = {
-  readonly security: TransportSecurity
+  readonly networkKeys: NetworkKeys
   readonly routes: {
     readonly isSharded: boolean
     readonly localShard: number
@@ -64,7 +60,6 @@ export class RemoteReplica {
   socket: Socket | null = null
   lastHeardMs = 0
   lastUsedMs = 0
-  dialRouteIndex = 0
   lastError = 'not connected yet'
 }
 
@@ -225,16 +220,15 @@ export class ShardLinks {
     this.options.onLinksChecked(nowMs)
   }
 
-  private connect(address: string, replica: RemoteReplica): void {
-    const { security, onLinkLost } = this.options
+  private connect(address: string, replica: RemoteReplica, key = this.options.networkKeys.primary): void {
+    const { networkKeys, onLinkLost } = this.options
     const parsed = parseMemberAddress(address)
-    const dialRoutes = parsed === null ? [] : dialRoutesTo(security, parsed, 0)
-    const route = dialRoutes[replica.dialRouteIndex] ?? dialRoutes[0]
-    if (route === undefined || this.isClosed) return
+    if (parsed === null || this.isClosed) return
     const linkNumber = ++this.lastLinkNumber
     replica.linkNumber = linkNumber
     replica.lastHeardMs = replica.lastUsedMs = monotonicMs()
     replica.lastError = 'it belongs to another deployment, or runs a version without sharding'
+    let nextKey: Psk | undefined
     let link: Link | null = null
     const buffer = (this.readBuffer ??= new Uint8Array(READ_BUFFER_BYTES))
     const callback = (length: number): boolean => {
@@ -242,21 +236,20 @@ export class ShardLinks {
       return true
     }
     replica.socket = dial(
-      { route, security, onread: { buffer, callback } },
+      { address: parsed, key, networkKeys, onread: { buffer, callback } },
       (socket) => {
         link = this.openLink(replica, socket)
       },
       (failure) => {
         replica.lastError = failure.message
-        replica.dialRouteIndex = Math.max(0, nextRouteIndex(dialRoutes, replica.dialRouteIndex, failure))
+        if (failure.wrongKey) nextKey = networkKeys.after(key)
       },
     )
     replica.socket.once('close', () => {
       const wasLinked = replica.link !== null
       replica.socket = replica.link = null
       if (wasLinked) onLinkLost(linkNumber)
-      else if (replica.dialRouteIndex > 0 && dialRoutes[replica.dialRouteIndex] !== route)
-        this.connect(address, replica)
+      else if (nextKey !== undefined) this.connect(address, replica, nextKey)
       this.routeWaitingChannels(monotonicMs())
     })
   }

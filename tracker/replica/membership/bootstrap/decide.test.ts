@@ -87,7 +87,7 @@ test('bootstrap fails if the other replicas belong to two clusters or the member
   assert.match(decideStep('r7', {}), /^fail: .*"r7"/)
 })
 
-test('bootstrap waits and names a replica that has a different member list, name, key or a bad certificate', () => {
+test('bootstrap waits and names a replica that has a different member list, name or key', () => {
   const r2: ProbeResult = { kind: 'empty', name: 'r2', initialMembers: ['r1', 'r2'] }
   assert.match(
     decideStep('r0', { r1: EMPTY_PROBE_RESULT, r2 }),
@@ -98,10 +98,6 @@ test('bootstrap waits and names a replica that has a different member list, name
     /^wait: the replica at the address of "r2" is named "r7"/,
   )
   assert.match(decideStep('r0', { r1: { kind: 'wrong key' }, r2 }), /^wait: "r1": different network key/)
-  assert.match(
-    decideStep('r0', { r1: { kind: 'certificate', reason: 'too old' }, r2 }),
-    /^wait: "r1": too old/,
-  )
 })
 
 test('the creator of a cluster distributes the bootstrap record and starts once all members have it', () => {

@@ -61,8 +61,6 @@ export type InitialMember = {
 export type ProbeResult =
   | { readonly kind: 'silent'; readonly reason?: string }
   | { readonly kind: 'wrong key' }
-  /** The replica is reachable, but one side rejected the other's certificate. */
-  | { readonly kind: 'certificate'; readonly reason: string }
   /** The replica belongs to no cluster yet. `initialMembers` is the list that it was started with. */
   | {
       readonly kind: 'empty'
@@ -134,10 +132,6 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
     return waitStep(
       `${wrongKey.join(', ')}: different network key. All replicas need the same --network-key-file`,
     )
-  const certificateErrors = [...probeResults].flatMap(([peerName, a]) =>
-    a.kind === 'certificate' ? [`"${peerName}": ${a.reason}`] : [],
-  )
-  if (certificateErrors.length > 0) return waitStep(certificateErrors.join('; '))
   if (input.neverCreatesCluster) return waitStep('no cluster member has responded yet')
   return decideClusterCreation(input)
 }

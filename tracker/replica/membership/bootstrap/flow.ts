@@ -281,10 +281,10 @@ export class Bootstrap {
       )
       return response ?? { silent: { kind: 'silent', reason: 'malformed response' } }
     } catch (error) {
-      const { wrongKey, certificate } = error as { wrongKey?: unknown; certificate?: unknown }
+      const { wrongKey } = error as { wrongKey?: unknown }
       if (wrongKey === true) return { silent: { kind: 'wrong key' } }
       const reason = error instanceof Error ? error.message : String(error)
-      return { silent: { kind: certificate === true ? 'certificate' : 'silent', reason } }
+      return { silent: { kind: 'silent', reason } }
     }
   }
 

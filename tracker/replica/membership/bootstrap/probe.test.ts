@@ -4,15 +4,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   CLUSTER_ID,
-  credentialsWithKeys,
   NETWORK_KEY,
+  networkKeysOf,
   OTHER_NETWORK_KEY,
   withMembers,
 } from '../../transport/tcp.case.ts'
 import { queryIdentity, queryReplica, ReplicaQueryFailed } from './probe.ts'
 
 const queryOptionsWithKeys = (...keys: string[]) => ({
-  security: credentialsWithKeys(...keys),
+  networkKeys: networkKeysOf(...keys),
   now: () => performance.now(),
 })
 
@@ -21,7 +21,7 @@ test('the identity query tells apart members, replicas without a cluster, unreac
     [
       {},
       { localIdentity: { clusterId: '', id: 0, name: 'r2', maxClusterVersion: 1, incarnation: 0 } },
-      { security: credentialsWithKeys(OTHER_NETWORK_KEY) },
+      { networkKeys: networkKeysOf(OTHER_NETWORK_KEY) },
     ],
     async (member, empty, otherKey) => {
       assert.deepEqual(await queryIdentity(member!.address, queryOptionsWithKeys(NETWORK_KEY)), {

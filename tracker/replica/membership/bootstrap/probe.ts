@@ -3,15 +3,8 @@
 // authenticated. Callers define the requests other than the identity query.
 
 import type { LookupFunction, Socket } from 'node:net'
-import {
-  type DialFailure,
-  type DialRoute,
-  dialRoutesTo,
-  moreInformativeFailure,
-  nextRouteIndex,
-  type TransportSecurity,
-} from '../../transport/auth/security.ts'
 import { FramedConnection, MAX_HANDSHAKE_BODY_BYTES, newTrafficCounters } from '../../transport/connection.ts'
+import type { DialFailure } from '../../transport/dial.ts'
 import { dial } from '../../transport/dial.ts'
 import { FrameWriter } from '../../transport/frame-writer.ts'
 import { WireClock } from '../../transport/frames/echo.ts'
@@ -20,49 +13,38 @@ import {
   MAX_FRAME_BYTES,
   QUERY_FRAME,
   QUERY_RESPONSE_FRAME,
-  REJECTED_FRAME,
 } from '../../transport/frames/frame.ts'
-import { decodeRejection } from '../../transport/frames/frame-body.ts'
 import type { Address, LocalIdentity } from '../../transport/frames/types.ts'
 import { IDENTITY_QUERY } from '../../transport/identity.ts'
+import type { NetworkKeys, Psk } from '../../transport/psk.ts'
 import type { ProbeResult } from './decide.ts'
 
 /** Default timeout, from the DNS lookup to the response. */
 const QUERY_TIMEOUT_MS = 3000
 
 export type ReplicaQueryOptions = {
-  readonly security: TransportSecurity
+  readonly networkKeys: NetworkKeys
   readonly now: () => number
   readonly timeoutMs?: number
   /** Name of the calling replica. */
   readonly name?: string
   readonly lookup?: LookupFunction
-  /** Called if the remote replica has another network key or a certificate is rejected. */
-  readonly onAuthenticationFailure?: (failure: DialFailure, route: DialRoute) => void
+  /** Called if the peer accepts none of the network keys. `key` is the last one that was tried. */
+  readonly onWrongKey?: (address: Address, key: Psk) => void
 }
 
 /** A query to another replica got no response. The message gives the reason. */
 export class ReplicaQueryFailed extends Error {
   override readonly name = 'ReplicaQueryFailed'
-  readonly failure: DialFailure
-  constructor(failure: DialFailure) {
-    super(failure.message)
-    this.failure = failure
-  }
   /** True if the remote replica is reachable but has another network key. */
-  get wrongKey(): boolean {
-    return this.failure.wrongKey
-  }
-  /** True if the remote replica is reachable but a certificate is invalid or missing. */
-  get certificate(): boolean {
-    return this.failure.certificate === true
+  readonly wrongKey: boolean
+  constructor({ message, wrongKey }: DialFailure) {
+    super(message)
+    this.wrongKey = wrongKey
   }
 }
 
-/**
- * Sends one query of at most 64 KiB and returns the response. Tries all configured keys and certificates
- * before it reports an authentication failure.
- */
+/** Sends one query of at most 64 KiB and returns the response. Tries each network key in turn. */
 export const queryReplica = async (
   address: Address,
   query: Uint8Array,
@@ -72,21 +54,17 @@ export const queryReplica = async (
     throw new RangeError(
       `the query of ${query.length} bytes exceeds the maximum of ${MAX_HANDSHAKE_BODY_BYTES} bytes`,
     )
-  const routes = dialRoutesTo(o.security, address, 0)
-  if (routes.length === 0)
-    throw new ReplicaQueryFailed({ message: 'no network key is configured', wrongKey: true })
-  let bestFailure: DialFailure | null = null
-  for (let i = 0; ; )
+  for (let key = o.networkKeys.primary; ; )
     try {
-      return await queryOverRoute(routes[i]!, query, o)
+      return await queryWithKey(address, key, query, o)
     } catch (error) {
-      if (!(error instanceof ReplicaQueryFailed)) throw error
-      const next = nextRouteIndex(routes, i, error.failure)
-      bestFailure = moreInformativeFailure(bestFailure, error.failure)
-      if (next < 0 && (bestFailure.wrongKey || bestFailure.certificate === true))
-        o.onAuthenticationFailure?.(bestFailure, routes[i]!)
-      if (next < 0) throw new ReplicaQueryFailed(bestFailure)
-      i = next
+      if (!(error instanceof ReplicaQueryFailed && error.wrongKey)) throw error
+      const next = o.networkKeys.after(key)
+      if (next === undefined) {
+        o.onWrongKey?.(address, key)
+        throw error
+      }
+      key = next
     }
 }
 
@@ -107,9 +85,14 @@ export function sendQueryFrame(connection: FramedConnection, query: Uint8Array, 
   writer.writeWithoutRaftState(connection, QUERY_FRAME, 0, query)
 }
 
-const queryOverRoute = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOptions): Promise<Uint8Array> => {
+const queryWithKey = (
+  address: Address,
+  key: Psk,
+  query: Uint8Array,
+  o: ReplicaQueryOptions,
+): Promise<Uint8Array> => {
   const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
-  const { security, lookup, now, name = '', timeoutMs = QUERY_TIMEOUT_MS } = o
+  const { networkKeys, lookup, now, name = '', timeoutMs = QUERY_TIMEOUT_MS } = o
   const failed = (failure: DialFailure): void => reject(new ReplicaQueryFailed(failure))
   const fail = (message: string): void => failed({ message, wrongKey: false })
   const opened = (socket: Socket): void => {
@@ -121,12 +104,6 @@ const queryOverRoute = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOpti
       {
         onFrame: (frame) => {
           if (frame.kind === QUERY_RESPONSE_FRAME) resolve(Uint8Array.from(frame.body))
-          if (frame.kind === REJECTED_FRAME)
-            failed({
-              wrongKey: false,
-              certificate: true,
-              message: decodeRejection(frame.body)?.message ?? 'refused',
-            })
           wire.close('answered')
           return undefined
         },
@@ -136,7 +113,7 @@ const queryOverRoute = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOpti
     wire.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
     sendQueryFrame(wire, query, now)
   }
-  const socket = dial({ route, security, lookup, name }, opened, failed)
+  const socket = dial({ address, key, networkKeys, lookup, name }, opened, failed)
   const timer = setTimeout(() => fail(`no response within ${timeoutMs} ms`), timeoutMs)
   return promise.finally(() => {
     clearTimeout(timer)

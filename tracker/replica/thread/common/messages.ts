@@ -13,7 +13,6 @@ import type { VersionUpgrade } from '../../membership/cluster-version.ts'
 import type { MembershipReply } from '../../membership/controller.ts'
 import type { MembershipRequest } from '../../membership/requests.ts'
 import type { TransferStatus } from '../../snapshot/transfer.ts'
-import type { CertificatePems } from '../../transport/auth/certificates.ts'
 import type { InjectedNetworkFault, RejectedConnectionRecord } from '../../transport/frames/types.ts'
 import type { PublishOutcome } from './publication-queue.ts'
 
@@ -63,14 +62,6 @@ export type ReplicaOptions = {
   readonly controlAddress?: string
 }
 
-export type ReplicaTlsOptions = {
-  readonly pem: CertificatePems
-  /** The port that accepts only certificate authentication. */
-  readonly port: number
-  /** If true, replicas can no longer connect with the network key alone. */
-  readonly isCertificateRequired: boolean
-}
-
 export type ClusterOptions = {
   /** The advertised `host:port` at which other replicas reach this one. */
   readonly address: string
@@ -89,10 +80,6 @@ export type ClusterOptions = {
   readonly hotTorrentRate?: number
   /** If true, joins as a permanent learner. */
   readonly joinAsLearner: boolean
-  /**
-   * The `--replica-tls-*` settings. If null or absent, replicas authenticate with the network key alone.
-   */
-  readonly certificates?: ReplicaTlsOptions | null
   /** Shared secrets with which replicas authenticate. The first is used for outgoing connections. */
   readonly networkKeys: readonly string[]
   readonly keepaliveMs: number
@@ -317,7 +304,6 @@ export type ReplicaCommandWithoutId =
   | { readonly kind: 'endBackup'; readonly id: string }
   | { readonly kind: 'keys'; readonly keys: readonly string[] }
   | { readonly kind: 'seedAddresses'; readonly seedAddresses: readonly string[] }
-  | { readonly kind: 'certificates'; readonly pem: CertificatePems }
   | { readonly kind: 'stop'; readonly purge: boolean }
 
 /** The response type of each command. */
@@ -338,7 +324,6 @@ export type ResponseByCommandKind = {
   readonly endBackup: undefined
   readonly keys: undefined
   readonly seedAddresses: undefined
-  readonly certificates: undefined
   readonly stop: undefined
 }
 

@@ -12,7 +12,6 @@ import {
 import { type Directory, memberDisplayName, parseMemberAddress } from '../../directory/directory.ts'
 import { queryIdentity, queryReplica, type ReplicaQueryOptions } from '../../membership/bootstrap/probe.ts'
 import { MembersNotInDirectory } from '../../membership/unknown-members.ts'
-import type { Credentials } from '../../transport/auth/security.ts'
 import type { Frame, RaftHeaderFields } from '../../transport/frames/frame.ts'
 import type { Hello, IncarnationInfo, Rejection } from '../../transport/frames/frame-body.ts'
 import {
@@ -26,6 +25,7 @@ import {
   type StreamSink,
   type TransportCallbacks,
 } from '../../transport/frames/types.ts'
+import type { NetworkKeys } from '../../transport/psk.ts'
 import { MAX_PEERS, TcpTransport } from '../../transport/tcp.ts'
 import type { ClusterOptions } from './messages.ts'
 
@@ -63,7 +63,7 @@ const NOT_A_MEMBER_YET_REJECTION: Rejection = {
 
 export class Network {
   private readonly options: ClusterOptions
-  readonly credentials: Credentials
+  readonly networkKeys: NetworkKeys
   private readonly seedAddresses: () => readonly string[]
   private readonly identityBeforeMembership: LocalIdentity
   private clusterAndMemberId = { clusterId: '', id: 0 }
@@ -86,12 +86,12 @@ export class Network {
   readonly transport: TcpTransport
 
   /**
-   * `security` and `seedAddresses` (`--peers-file`) are consulted on each use, so that updates take effect.
+   * `networkKeys` and `seedAddresses` (`--peers-file`) are consulted on each use, so that updates take effect.
    * `query` handles queries until there is a member.
    */
   constructor(
     options: ClusterOptions,
-    security: Credentials,
+    networkKeys: NetworkKeys,
     name: string,
     clusterVersion: number,
     query: (bytes: Uint8Array) => Promise<Uint8Array>,
@@ -99,7 +99,7 @@ export class Network {
   ) {
     this.options = options
     this.seedAddresses = seedAddresses
-    this.credentials = security
+    this.networkKeys = networkKeys
     this.identityBeforeMembership = {
       clusterId: '',
       id: 0,
@@ -122,7 +122,7 @@ export class Network {
     this.transport = new TcpTransport({
       localIdentity: this.identityBeforeMembership,
       listen: { host: options.listenHost, port: options.replicaPort },
-      security,
+      networkKeys,
       callbacks: this.createTransportCallbacks(),
       now: monotonicMs,
       random: () => randomBytes(4).readUInt32LE() / 2 ** 32,
@@ -279,14 +279,11 @@ export class Network {
   }
 
   private queryOptions(): ReplicaQueryOptions {
-    const { credentials, identityBeforeMembership } = this
-    const onAuthenticationFailure: ReplicaQueryOptions['onAuthenticationFailure'] = (failure, route) =>
-      this.transport.recordAuthenticationFailure(failure, route, '')
     return {
-      security: credentials,
+      networkKeys: this.networkKeys,
       now: monotonicMs,
-      name: identityBeforeMembership.name,
-      onAuthenticationFailure,
+      name: this.identityBeforeMembership.name,
+      onWrongKey: (address, key) => this.transport.recordWrongKey(address, key),
     }
   }
 
@@ -330,7 +327,7 @@ export class Network {
 
   /** A hash that identifies the active network key. */
   get networkKeyFingerprint(): string {
-    return this.credentials.keys.accepted[0]?.identity.replace(/^skep-/, '') ?? ''
+    return this.networkKeys.primary.identity.replace(/^skep-/, '')
   }
 
   /** Sends one query to the replica at `address` (`host:port`) and returns the response. */

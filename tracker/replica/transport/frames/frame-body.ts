@@ -156,8 +156,6 @@ export type Hello = {
   readonly name: string
   /** The sender's advertised `host:port`, for receivers that do not know it yet. */
   readonly address?: string
-  /** The sender's certificate-only port (see tracker/replica/transport/auth/security.ts), if it has one. */
-  readonly tlsPort?: number
   readonly channel: number
   /** The highest cluster version that the sender supports. */
   readonly maxClusterVersion: number
@@ -180,7 +178,6 @@ export const decodeHello = (body: Uint8Array): Hello | null => {
   const h = parseJsonObject(body)
   if (h === null || typeof h.clusterId !== 'string' || typeof h.name !== 'string') return null
   if (h.address !== undefined && typeof h.address !== 'string') return null
-  if (h.tlsPort !== undefined && !(isNonNegativeInteger(h.tlsPort) && h.tlsPort < 65_536)) return null
   for (const key of ['from', 'to', 'channel', 'maxClusterVersion', 'incarnation', 'dial'])
     if (!isNonNegativeInteger(h[key])) return null
   const { incarnationInfo: raw, ...hello } = h
@@ -214,7 +211,6 @@ const REJECTION_CODES = [
   'stale copy',
   'possible duplicate',
   'duplicate',
-  'certificate',
 ] as const
 
 const MAX_REJECTION_MESSAGE_LENGTH = 1000

@@ -209,8 +209,6 @@ export type RejectedConnectionRecord = {
   /** Name of the network key that the dialing side presented, or '' if none or unknown. */
   readonly key: string
   readonly wrongKey: boolean
-  /** True if a certificate was invalid or missing. */
-  readonly certificate: boolean
   readonly message: string
   /** Number of times that this rejection occurred, first at `sinceMs` and last at `atMs`. */
   readonly count: number

@@ -141,11 +141,11 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
   passkeys: PasskeyMode;
 
   /**
-   * The TLS certificates that this replica uses.
+   * The certificate for HTTPS and this API. Absent without TLS.
    *
-   * @generated from field: repeated skep.cluster.v1.Certificate certificates = 20;
+   * @generated from field: skep.cluster.v1.Certificate certificate = 20;
    */
-  certificates: Certificate[];
+  certificate?: Certificate | undefined;
 
   /**
    * The HTTP port accepts only TLS connections.
@@ -182,23 +182,16 @@ export declare const StatusResponseSchema: GenMessage<StatusResponse>;
  */
 export declare type Certificate = Message<"skep.cluster.v1.Certificate"> & {
   /**
-   * "public" for HTTPS and this API, or "replica" for connections between replicas.
-   *
-   * @generated from field: string use = 1;
-   */
-  use: string;
-
-  /**
    * Unix time in seconds.
    *
-   * @generated from field: int64 expires_at = 2;
+   * @generated from field: int64 expires_at = 1;
    */
   expiresAt: bigint;
 
   /**
    * The reason why the current files could not be loaded. Empty if they are loaded.
    *
-   * @generated from field: string error = 3;
+   * @generated from field: string error = 2;
    */
   error: string;
 };

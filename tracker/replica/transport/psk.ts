@@ -31,8 +31,8 @@ export const derivePsk = (networkKey: string): Psk => ({
 
 /** The network keys that a replica accepts, and the connections that each of them authenticated. */
 export class NetworkKeys {
-  /** The accepted keys, the primary one first. */
-  accepted: readonly Psk[]
+  /** At least one key, the primary one first. */
+  private accepted: readonly Psk[]
   private readonly identityBySocket = new Map<Socket, string>()
 
   constructor(keys: readonly string[]) {
@@ -43,6 +43,16 @@ export class NetworkKeys {
   replace(keys: readonly string[]): void {
     this.accepted = keys.map(derivePsk)
     for (const [socket, identity] of this.identityBySocket) this.closeIfRemoved(socket, identity)
+  }
+
+  /** The key that a dial tries first. */
+  get primary(): Psk {
+    return this.accepted[0]!
+  }
+
+  /** Returns the key to try after the peer has rejected `key`, if there is another. */
+  after(key: Psk): Psk | undefined {
+    return this.accepted[this.accepted.indexOf(key) + 1]
   }
 
   find(identity: string): Psk | undefined {
