@@ -297,12 +297,12 @@ test('a second process with the same member ID is rejected while the first answe
         )
         return copy.nextFrameKind()
       }
-      assert.equal(await connectCopy(), `${REJECTED_FRAME} held`)
+      assert.equal(await connectCopy(), `${REJECTED_FRAME} possible duplicate`)
       assert.equal(await original.nextFrameKind(), `${PING_FRAME}`)
       original.send(PONG_FRAME, 1, 2)
       original.send(PING_FRAME, 1, 2)
       assert.equal(await original.nextFrameKind(), `${PONG_FRAME}`)
-      assert.equal(await connectCopy(), `${REJECTED_FRAME} doubled`)
+      assert.equal(await connectCopy(), `${REJECTED_FRAME} duplicate`)
       // The original process's earlier pong does not count for a second copy, which must wait for a new ping.
       const another = await openRawConnection(port)
       another.send(
@@ -311,7 +311,7 @@ test('a second process with the same member ID is rejected while the first answe
         2,
         encodeTestHello({ incarnationInfo: incarnationInfo('cc'), incarnation: 6 }),
       )
-      assert.equal(await another.nextFrameKind(), `${REJECTED_FRAME} held`)
+      assert.equal(await another.nextFrameKind(), `${REJECTED_FRAME} possible duplicate`)
       // The original process's frames are still delivered. Once it disconnects, the duplicate is admitted.
       original.send(RAFT_MESSAGE_FRAME, 1, 2, raftMessageOf(MSG_APP, 2))
       await b!.waitUntil(() => b!.receivedFrames.length === 1)
