@@ -12,7 +12,6 @@ import type {
   Result,
   Status,
 } from './types.ts'
-import type { WasmModule } from './webassembly.ts'
 
 export type CoreOptions = {
   /**
@@ -32,8 +31,6 @@ export type CoreOptions = {
    * host. Defaults to `memoryLimitBytes`.
    */
   readonly reserveBytes?: number
-  /** Module from `compileCore`, so that threads can share one compilation. */
-  readonly module?: WasmModule
 }
 
 export type Core = {
@@ -68,25 +65,12 @@ export type Core = {
    */
   readonly step: (handle: number, message: Uint8Array) => Result
 
-  /**
-   * Returns the pending work, or null if there is none or the previous Ready still awaits `advance`. With
-   * `keepMessages`, messages are not encoded but stay in numbered slots for `stepSlot`, which is faster
-   * between groups of the same instance.
-   */
-  readonly ready: (handle: number, keepMessages?: boolean) => Ready | null
-  readonly hasReady: (handle: number) => boolean
+  /** Returns the pending work, or null if there is none or the previous Ready still awaits `advance`. */
+  readonly ready: (handle: number) => Ready | null
   /**
    * Reports that the last Ready has been persisted, sent and applied. Has no effect if none is outstanding.
    */
   readonly advance: (handle: number) => void
-  /**
-   * Delivers the message in `slot` to a group of this instance. The slot stays allocated, so the message can
-   * be delivered again.
-   */
-  readonly stepSlot: (handle: number, slot: number) => Result
-  readonly releaseSlot: (slot: number) => void
-  /** Returns the message in `slot`, encoded as `step` expects it. */
-  readonly slotBytes: (slot: number) => Uint8Array
 
   /**
    * Discards the log entries up to `index`, which may then be deleted from disk. A follower that still needs
@@ -120,11 +104,6 @@ export type Core = {
    * timeout.
    */
   readonly readIndex: (handle: number, context: Uint8Array) => void
-  /**
-   * Reports that messages to member `id` are being lost. The leader then probes it instead of streaming
-   * entries.
-   */
-  readonly reportUnreachable: (handle: number, id: number) => void
   /**
    * Reports the outcome of a MsgSnap. Must be called for each one, because the member gets no entries until
    * then.

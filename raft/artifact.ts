@@ -1,5 +1,5 @@
 // Loads the compiled core from raft.wasm.zst. Compression shrinks the committed file from 9 MB to 1.7 MB and
-// costs about 20 ms at startup. Node.js has supported Zstandard since version 22.15.
+// costs about 20 ms at startup.
 import { readFileSync } from 'node:fs'
 import { zstdDecompressSync } from 'node:zlib'
 import { type WasmModule, webAssembly } from './webassembly.ts'
@@ -15,9 +15,7 @@ export const readWasmBytes = (): Uint8Array =>
 
 let compiledModule: Promise<WasmModule> | null = null
 
-/**
- * Compiles the module, once per thread. Post the result to other threads so that they need not compile it.
- */
+/** Compiles the module, once per thread. */
 export const compileCore = (): Promise<WasmModule> => {
   compiledModule ??= webAssembly.compile(readWasmBytes())
   return compiledModule

@@ -7,7 +7,6 @@ import { runCases } from '@skep/testing/datadriven.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import fc from 'fast-check'
 import { type Core, type GroupOptions, loadCore, MAX_INPUT_BYTES, RaftError, RaftPanic } from './core.ts'
-import { messageInfo } from './message.ts'
 import { makeCluster } from './sim/cluster.ts'
 
 const testdata = new URL('./testdata/', import.meta.url)
@@ -47,29 +46,19 @@ const loadSmallCore = (random: () => number = Math.random): Promise<Core> =>
  * Delivers messages between groups of one instance until none has work left. Passes committed entries to
  * `apply`.
  */
-const deliverUntilIdle = (
-  core: Core,
-  handles: readonly number[],
-  slots: boolean,
-  apply?: (h: number, e: string) => void,
-) => {
-  const queue: [number, number | Uint8Array][] = []
+const deliverUntilIdle = (core: Core, handles: readonly number[], apply?: (h: number, e: string) => void) => {
+  const queue: [number, Uint8Array][] = []
   for (let busy = true; busy; ) {
     busy = false
     for (const handle of handles) {
-      const r = core.ready(handle, slots)
+      const r = core.ready(handle)
       if (r === null) continue
       busy = true
-      for (const m of r.messages) queue.push([handles[m.to - 1]!, slots ? m.slot : m.data.slice()])
+      for (const m of r.messages) queue.push([handles[m.to - 1]!, m.data.slice()])
       for (const e of r.committed) apply?.(handle, `${e.index}/${e.term} ${new TextDecoder().decode(e.data)}`)
       core.advance(handle)
     }
-    for (const [to, message] of queue.splice(0)) {
-      if (typeof message === 'number') {
-        core.stepSlot(to, message)
-        core.releaseSlot(message)
-      } else core.step(to, message)
-    }
+    for (const [to, message] of queue.splice(0)) core.step(to, message)
   }
 }
 
@@ -77,7 +66,7 @@ const deliverUntilIdle = (
  * Runs three members with ticks and proposals, using a seeded generator. Returns the entries that each member
  * applied.
  */
-const runSeeded = async (seed: number, slots: boolean): Promise<string[]> => {
+const runSeeded = async (seed: number): Promise<string[]> => {
   const rng = new Random(seed)
   const core = await loadSmallCore(() => rng.nextFraction())
   const handles = [1, 2, 3].map((id) => core.create(makeGroupOptions(id, [1, 2, 3])))
@@ -85,17 +74,16 @@ const runSeeded = async (seed: number, slots: boolean): Promise<string[]> => {
   for (let t = 0; t < 200; t++) {
     for (const h of handles) core.tick(h)
     for (const h of handles) core.propose(h, new TextEncoder().encode(`${h}@${t}`))
-    deliverUntilIdle(core, handles, slots, (h, e) => applied.push(`${h}: ${e}`))
+    deliverUntilIdle(core, handles, (h, e) => applied.push(`${h}: ${e}`))
   }
   return applied
 }
 
-test('runs are deterministic per seed, with encoded messages and with slots', async () => {
-  const first = await runSeeded(7, false)
+test('runs are deterministic per seed', async () => {
+  const first = await runSeeded(7)
   assert.ok(first.length > 300, `${first.length} applied`)
-  assert.deepEqual(await runSeeded(7, false), first)
-  assert.deepEqual(await runSeeded(7, true), first)
-  assert.notDeepEqual(await runSeeded(8, false), first)
+  assert.deepEqual(await runSeeded(7), first)
+  assert.notDeepEqual(await runSeeded(8), first)
 })
 
 test('groups in one instance are isolated from each other', async () => {
@@ -105,9 +93,9 @@ test('groups in one instance are isolated from each other', async () => {
   )
   clusters.forEach((handles, i) => {
     core.campaign(handles[i % 3]!)
-    deliverUntilIdle(core, handles, i % 2 === 0)
+    deliverUntilIdle(core, handles)
     for (let k = 0; k <= i; k++) assert.ok(core.propose(handles[i % 3]!, EMPTY_BYTES).ok)
-    deliverUntilIdle(core, handles, i % 2 === 0)
+    deliverUntilIdle(core, handles)
   })
   clusters.forEach((handles, i) => {
     for (const h of handles) {
@@ -194,30 +182,6 @@ test('step accepts or rejects arbitrary bytes without panicking', async () => {
   assert.equal(huge.ok ? '' : huge.code, 'bad-message')
 })
 
-test('a message in a slot can be delivered again after it was forwarded', async () => {
-  const core = await loadSmallCore()
-  const handles = [1, 2, 3].map((id) => core.create(makeGroupOptions(id, [1, 2, 3])))
-  const [one, two] = handles as [number, number]
-  core.campaign(one)
-  deliverUntilIdle(core, handles, true)
-  core.readIndex(two, Uint8Array.of(5))
-  const { slot } = core.ready(two, true)!.messages[0]!
-  core.advance(two)
-  core.transferLeadership(one, 3)
-  deliverUntilIdle(core, handles, true)
-  assert.equal(core.status(one).leader, 3)
-  for (let n = 0; n < 2; n++) {
-    assert.deepEqual(core.stepSlot(one, slot), { ok: true })
-    assert.deepEqual(
-      core.ready(one, true)?.messages.map((m) => m.to),
-      [3],
-    )
-    core.advance(one)
-  }
-  assert.equal(messageInfo(core.slotBytes(slot))?.to, 1)
-  core.releaseSlot(slot)
-})
-
 test('after a panic, every call on any group throws the same error', async () => {
   const core = await loadSmallCore()
   const other = core.create(makeGroupOptions(1, [1]))
@@ -263,7 +227,7 @@ test('entry data is 4-byte aligned regardless of the lengths of adjacent entries
   const core = await loadSmallCore()
   const handles = [1, 2].map((id) => core.create(makeGroupOptions(id, [1, 2])))
   core.campaign(handles[0]!)
-  deliverUntilIdle(core, handles, false)
+  deliverUntilIdle(core, handles)
   for (let n = 0; n < 40; n++) core.propose(handles[0]!, new Uint8Array(n % 13).fill(n))
   const seen: number[] = []
   const queue: Uint8Array[] = []
@@ -285,11 +249,11 @@ test('memory stays bounded while the log keeps growing', async () => {
   const core = await loadCore({ memoryLimitBytes: 32 << 20 })
   const handles = [1, 2, 3].map((id) => core.create(makeGroupOptions(id, [1, 2, 3], { keepBytes: 1 << 20 })))
   core.campaign(handles[0]!)
-  deliverUntilIdle(core, handles, false)
+  deliverUntilIdle(core, handles)
   const data = new Uint8Array(16 * 1024)
   for (let n = 0; n < 4000; n++) {
     core.propose(handles[0]!, data)
-    if (n % 16 === 0) deliverUntilIdle(core, handles, false)
+    if (n % 16 === 0) deliverUntilIdle(core, handles)
   }
   const memory = core.memory()
   const maxBytes = 64 << 20
@@ -306,6 +270,6 @@ test('an instance works normally after warmUp', async () => {
   core.warmUp(50)
   const h = core.create(makeGroupOptions(1, [1]))
   core.campaign(h)
-  deliverUntilIdle(core, [h], false)
+  deliverUntilIdle(core, [h])
   assert.equal(core.status(h).role, 'leader')
 })

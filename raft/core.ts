@@ -19,7 +19,6 @@ import {
 import type { RaftErrorCode, Result, Role } from './types.ts'
 
 export type { Core, CoreOptions } from './api.ts'
-export { compileCore } from './artifact.ts'
 export { RaftError, RaftPanic } from './errors.ts'
 export type * from './types.ts'
 export { ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL } from './types.ts'
@@ -40,8 +39,7 @@ export const loadCore = async (options: CoreOptions = {}): Promise<Core> => {
     random: options.random ?? createSecureRandom(),
     now: options.now ?? ((): number => performance.now()),
   }
-  const module = options.module ?? (await compileCore())
-  const instance = startInstance(module, environment, options.reserveBytes ?? limit)
+  const instance = startInstance(await compileCore(), environment, options.reserveBytes ?? limit)
   // Collect only at the memory limit, with GOGC off (-1). GOGC would let the memory double, and growing the
   // memory is expensive for the host.
   instance.call('collect_by', -1, limit)
@@ -202,22 +200,15 @@ const createLogMethods = ({ call, checkHandle, result, writeInput, encodeInput, 
     },
   }) satisfies Partial<Core>
 
-const createReadyMethods = ({ call, checkHandle, result, output, linear }: Binding) =>
+const createReadyMethods = ({ call, checkHandle, output, linear }: Binding) =>
   ({
-    ready: (handle, keepMessages = false) => {
-      if (call('ready', checkHandle(handle), keepMessages ? 1 : 0) === 0) return null
+    ready: (handle) => {
+      // The last argument makes the core encode the messages.
+      if (call('ready', checkHandle(handle), 0) === 0) return null
       const at = output()
       return readReady(linear(), at)
     },
-    hasReady: (handle) => call('has_ready', checkHandle(handle)) === 1,
     advance: (handle) => void call('advance', checkHandle(handle)),
-    stepSlot: (handle, slot) => result(call('step_slot', checkHandle(handle), slot)),
-    releaseSlot: (slot) => void call('release_slot', slot),
-    slotBytes: (slot) => {
-      const n = call('slot_bytes', slot)
-      const at = output()
-      return new Uint8Array(linear().buffer, at, n)
-    },
   }) satisfies Partial<Core>
 
 const createLeaderMethods = ({ call, checkHandle, writeInput }: Binding) =>
@@ -229,7 +220,6 @@ const createLeaderMethods = ({ call, checkHandle, writeInput }: Binding) =>
       writeInput('fresh', context)
       call('read_index', handle)
     },
-    reportUnreachable: (handle, id) => void call('report_unreachable', checkHandle(handle), id),
     reportSnapshot: (handle, id, ok) => void call('report_snapshot', checkHandle(handle), id, ok ? 1 : 0),
   }) satisfies Partial<Core>
 

@@ -187,7 +187,6 @@ const decodeMessage = (m: MemoryViews, c: Cursor): Message => {
     to: m.view.getFloat64(at, true),
     type: m.view.getUint32(at + 8, true),
     early: m.view.getUint32(at + 12, true) !== 0,
-    slot: m.view.getUint32(at + 16, true) - 1,
     data: new Uint8Array(m.buffer, at + 24, length),
   }
 }

@@ -46,11 +46,8 @@ export type Message = {
   readonly early: boolean
   /**
    * The protobuf-encoded raftpb.Message, as a view into the core's memory that is valid until the next call.
-   * Empty if the message is in a slot.
    */
   readonly data: Uint8Array
-  /** The slot that holds the message after `ready(handle, true)`, otherwise -1. */
-  readonly slot: number
 }
 
 export type ReadState = { readonly index: number; readonly context: Uint8Array }
