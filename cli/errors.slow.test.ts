@@ -14,7 +14,6 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const PROGRAM_PATHS: Readonly<Record<string, string>> = {
   skep: 'skep.ts',
-  'kubectl skep': 'operator/plugin/plugin.ts',
   'npm run bench -- rivals': 'load/bench/rivals/main.ts',
   'npm run bench -- cluster': 'load/bench/cluster/main.ts',
 }
@@ -34,8 +33,7 @@ function runCommandLine(line: string): Promise<RunResult> {
     .slice(name.length)
     .split(' ')
     .filter((word) => word !== '')
-  // Hide kubectl, any cluster and the user's home directory.
-  const env = bareEnvironment({ PATH: '/nowhere', HOME: '/nowhere', KUBECTL: '/nowhere/kubectl' })
+  const env = bareEnvironment({ PATH: '/nowhere', HOME: '/nowhere' })
   return new Promise((resolve) => {
     const args = [join(ROOT, PROGRAM_PATHS[name]!), ...words]
     execFile(process.execPath, args, { encoding: 'utf8', env }, (error, stdout, stderr) =>
@@ -107,10 +105,6 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     ['skep bench udp foo', 64, /foo has no port; use .*host:port/],
     ['skep bench udp 192.0.2.1:6969', 64, /is not this machine.*--i-own-this-tracker/],
     ['skep completion tcsh', 64, /no completion for the shell tcsh; expected one of bash, zsh, fish/],
-    ['kubectl skep nonsense', 64, /unknown command nonsense \(available: status.*; see kubectl skep --help/],
-    ['kubectl skep status --nonsense', 64, /Unknown option '--nonsense'.*; see kubectl skep --help/],
-    ['kubectl skep transfer', 64, /transfer requires a cluster name; see kubectl skep --help/],
-    ['kubectl skep status', 1, /\/nowhere\/kubectl not found: .*KUBECTL/],
     ['npm run bench -- rivals --rows=nonsense', 64, /available: hot.*; see npm run bench -- rivals --help/],
     [
       'npm run bench -- cluster --nonsense',
@@ -123,9 +117,8 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     await runCommandLines(cases.map(([l]) => l))
   ).entries()) {
     const [, code, pattern] = cases[i]!
-    const form = commandLine.startsWith('kubectl') ? /^kubectl skep: \S/ : /^skep: \S/
     const lines = stderr.trimEnd().split('\n')
-    const passed = status === code && stdout === '' && lines.every((line) => form.test(line))
+    const passed = status === code && stdout === '' && lines.every((line) => /^skep: \S/.test(line))
     if (!passed || !pattern.test(stderr)) failures.push(`${commandLine}: ${status} ${stdout}${stderr}`)
   }
   assert.deepEqual(failures, [])
@@ -134,8 +127,8 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
 test('help fits in 100 columns and is shown when there are no arguments', async () => {
   const lines = [
     ...['skep', 'skep --help', 'skep start --help', 'skep tracker --help', 'skep announce --help'],
-    ...['skep ctl', 'skep ctl status --help', 'skep ctl announce-list --help', 'skep bench', 'kubectl skep'],
-    ...['skep bench udp --help', 'skep operator --help', 'skep completion --help', 'kubectl skep --help'],
+    ...['skep ctl', 'skep ctl status --help', 'skep ctl announce-list --help', 'skep bench'],
+    ...['skep bench udp --help', 'skep operator --help', 'skep completion --help'],
     ...[
       'npm run bench -- rivals --help',
       'npm run bench -- cluster --help',

@@ -8,8 +8,8 @@ type WriteText = (text: string) => void
 const writeToStderr: WriteText = (text) => void process.stderr.write(text)
 
 /** Prints an error message, prefixing each line with the program name. */
-export function printErrorLines(text: string, write = writeToStderr, program = 'skep'): void {
-  for (const line of text.trimEnd().split('\n')) write(`${program}: ${line}\n`)
+export function printErrorLines(text: string, write = writeToStderr): void {
+  for (const line of text.trimEnd().split('\n')) write(`skep: ${line}\n`)
 }
 
 /**

@@ -114,7 +114,6 @@ async function testGlobalInstall(all: Installations): Promise<string> {
   await run([...AS_NOBODY, 'npm', 'install', '--global', join(all.dist, FILE_NAMES.package)], home, env)
   const size = await all.sizeOf(join(home, 'lib'))
   await smokeTest([...AS_NOBODY, 'skep'], home, env)
-  assert.match(await run([...AS_NOBODY, 'kubectl-skep', '--help'], home, env), /kubectl skep/)
   const oldNode = 'data:text/javascript,Object.defineProperty(process.versions,"node",{value:"20.0.0"})'
   await assert.rejects(
     run([process.execPath, '--import', oldNode, join(home, 'bin/skep')], home, env),

@@ -385,7 +385,10 @@ export const CONDITION_TYPES = [
   'QuorumAtRisk',
   'Stalled',
   'ClientIPPreserved',
+  'ServicesReady',
+  'VotersSpread',
   'MulticastReady',
   'CertificatesReady',
 ] as const
 export type ConditionType = (typeof CONDITION_TYPES)[number]
+export type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>

@@ -15,7 +15,8 @@
 //   key      names=(a b) phase=Adding rotation=v
 //   load     0:5000 1:5000                             announces per second
 //   private  0.9                                       fraction of announces from private addresses
-//   services udp=Cluster
+//   services udp=Cluster http=Local,pending            traffic policy; pending: no load balancer address
+//   endpoints 0                                        default: one per ready pod
 //   multicast nodes=2 conflict=n/other 0=ok 1=(no eth1)  environment, and each sidecar's error
 //   certificates tls=(does not exist) expires=480h error=()   Secret problems, replicas' reports
 //   targets  0:0 1:2 2:-                               per-replica Service targets; - for a foreign one
@@ -79,7 +80,7 @@ export type CaseLinesByKeyword = ReadonlyMap<string, string>
 
 export const parseCaseLinesByKeyword = (input: string): Map<string, string> => {
   const known =
-    /^(spec|meta|pods|raft|reports|claims|sts|status|config|drift|jobs|key|load|private|services|multicast|certificates|targets|version|stale|table|failure|rejected)$/
+    /^(spec|meta|pods|raft|reports|claims|sts|status|config|drift|jobs|key|load|private|services|endpoints|multicast|certificates|targets|version|stale|table|failure|rejected)$/
   return new Map(
     input.split('\n').map((line) => {
       const [, head, rest] = /^(\S+)\s*(.*)$/.exec(line)!
@@ -145,14 +146,14 @@ export const observedClusterFromCase = (
       name: `${TEST_CLUSTER_NAME}-${w.key}`,
       protocol: w.key as 'udp' | 'http',
       type: 'LoadBalancer',
-      externalTrafficPolicy: w.value,
+      externalTrafficPolicy: w.value.split(',')[0]!,
       nodePort: null,
-      loadBalancerAddresses: [],
+      loadBalancerAddresses: w.value.endsWith(',pending') ? [] : ['192.0.2.1'],
     })),
     perReplicaServices: parseServiceTargetsLine(lines.get('targets') ?? ''),
     jobs: parseJobsLine(lines),
     members: replicaStatusesFromCase(lines, pods, raft),
-    readyUdpEndpointCount: pods.filter((p) => p.isReady).length,
+    readyUdpEndpointCount: Number(lines.get('endpoints') ?? pods.filter((p) => p.isReady).length),
     operatorVersion: '1.2.0',
   }
 }
@@ -174,7 +175,7 @@ const parsePodsLine = (lines: CaseLinesByKeyword, nowMs: number): ObservedPod[] 
   [...parseTokensByPodOrdinal(lines.get('pods') ?? '')].map(([ordinal, flags]) => {
     const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
     for (const { key } of flags)
-      if (!/^(ready|unready|pending|deleting|old|waiting|exit|young|created|lost|uid)$/.test(key))
+      if (!/^(ready|unready|pending|deleting|old|waiting|exit|young|created|lost|uid|node)$/.test(key))
         throw new Error(`unknown pod flag "${key}"`)
     const isReady = of('ready') !== undefined || of('young') !== undefined
     return {
@@ -187,7 +188,7 @@ const parsePodsLine = (lines: CaseLinesByKeyword, nowMs: number): ObservedPod[] 
       readinessChangedAtMs: nowMs - (of('young') === undefined ? 3_600_000 : parseDurationMs(of('young')!)),
       isTerminating: of('deleting') !== undefined,
       createdAtMs: nowMs - (of('created') === undefined ? 3_600_000 : parseDurationMs(of('created')!)),
-      nodeName: of('pending') === undefined ? `node${ordinal}` : '',
+      nodeName: of('pending') === undefined ? `node${of('node') ?? ordinal}` : '',
       containerWaitingReason: of('waiting') ?? '',
       lastExitCode: of('exit') === undefined ? null : Number(of('exit')),
     }
@@ -500,6 +501,7 @@ export const formatPlan = (p: ReconcilePlan, withEvents: boolean): string => {
     `reason   ${p.reason}: ${p.message}`,
     ...p.conditions
       .filter((c) => c.status !== normalStatus[c.type] && !/^(Progressing|Reconciling)$/.test(c.type))
+      .filter((c) => c.type !== 'VotersSpread' || c.status === 'False')
       .map((c) => `status   ${c.type}=${c.status} ${c.reason} "${c.message}"`),
     ...(p.status.recovery === undefined ? [] : [`recovery ${p.status.recovery.phase}`]),
     ...(withEvents ? p.events.map((e) => `event    ${e.type} ${e.reason}`) : []),

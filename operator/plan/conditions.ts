@@ -7,6 +7,7 @@ import type { Condition, ConditionType, MemberStatusEntry, TrackerClusterStatus 
 import { formatRfc3339, majorityOf, parseTimestampToEpochMs } from '../api/units.ts'
 import { externalAnnounceUrls } from './announce-urls.ts'
 import { certificatesReadyCondition } from './certificates.ts'
+import { servicesReadyCondition, votersSpreadCondition } from './infrastructure.ts'
 import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters, countReachableVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
@@ -78,6 +79,8 @@ export const computeClusterConditions = (
     QuorumAtRisk: orProblemOfOtherShard(v, 'QuorumAtRisk', quorumAtRiskCondition(v)),
     Stalled: stalledCondition(v, decision, settled, repeated),
     ClientIPPreserved: clientIPPreservedCondition(v),
+    ServicesReady: servicesReadyCondition(v),
+    VotersSpread: votersSpreadCondition(v),
     MulticastReady: multicastReadyCondition(v),
     CertificatesReady: certificatesReadyCondition(v),
   }

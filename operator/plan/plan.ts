@@ -227,7 +227,9 @@ const stateHashedToDetectRepeats = (v: PlannerView): unknown => [
     []),
 ]
 
-const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady)$/
+const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(\w*Ready|ClientIPPreserved|VotersSpread)$/
+/** Reasons that every new cluster passes through, and that cause no warning. */
+const STARTUP_REASON_PATTERN = /^(Bootstrapping|Forming|LoadBalancerPending)$/
 
 const kubeEventsToRecord = (
   v: PlannerView,
@@ -258,7 +260,7 @@ const kubeEventsToRecord = (
     const bad = c.status === (HEALTHY_WHEN_TRUE_TYPE_PATTERN.test(c.type) ? 'False' : 'True')
     const unchanged = before?.status === c.status && before.reason === c.reason
     if (c.type === 'Progressing' || c.type === 'Reconciling' || unchanged) continue
-    if (bad && !(c.type === 'Ready' && /^(Bootstrapping|Forming)$/.test(c.reason)))
+    if (bad && !STARTUP_REASON_PATTERN.test(c.reason))
       events.push({ type: 'Warning', reason: c.reason, message: `${c.type} is ${c.status}: ${c.message}` })
     else if (/Ready$/.test(c.type) && c.status === 'True' && before?.status !== 'True')
       events.push({ type: 'Normal', reason: c.type, message: c.message })

@@ -31,7 +31,7 @@ test('Reconciling is True until the cluster matches its spec, is paused or is hi
 
 test('announce URLs come from public-url, or else from load balancers, node ports or host networking', () => {
   const urlsOf = (spec: string, service: Partial<ObservedService>): readonly string[] | undefined => {
-    const observed = observe(`spec ${spec}`, 'services http=Local')
+    const observed = observe(`spec ${spec}`, 'services http=Local,pending')
     const pods = observed.pods.map((pod) => ({ ...pod, hostIP: `192.0.2.${pod.ordinal % 2}` }))
     const services = observed.services.map((one) => ({ ...one, ...service }))
     return planReconcile({ ...observed, pods, services }, CASE_START_EPOCH_MS).status.announceURLs

@@ -27,10 +27,8 @@ const readText = (path: string): string => readFileSync(path, 'utf8').trim()
 const readManifest = (folder: string): Manifest => JSON.parse(readText(join(folder, 'package.json')))
 const installedDirOf = (name: string): string => join(ROOT, 'node_modules', name)
 
-/**
- * Returns a script that checks the version of Node.js and then runs `statement`. Old versions can parse it.
- */
-const launcherScript = (statement: string): string => `#!/usr/bin/env node
+/** A script that checks the version of Node.js and then starts Skep. Old versions can parse it. */
+const LAUNCHER_SCRIPT = `#!/usr/bin/env node
 if (Number.parseInt(process.versions.node, 10) < ${MIN_NODE_MAJOR}) {
   console.error(
     \`skep: Node.js ${MIN_NODE_MAJOR} or later is required, but this is \${process.version}. \` +
@@ -39,14 +37,14 @@ if (Number.parseInt(process.versions.node, 10) < ${MIN_NODE_MAJOR}) {
   process.exit(70)
 }
 await import('./${BUNDLE_DIR}/compile-cache.mjs')
-${statement}
+await (await import('./${BUNDLE_DIR}/main.mjs')).main()
 `
 
 function packageJson(version: string): string {
   const { name, description, license } = readManifest(ROOT)
   const manifest = {
     ...{ name, version, description, license, type: 'module' },
-    bin: { skep: 'skep.js', 'kubectl-skep': 'kubectl-skep.js' },
+    bin: { skep: 'skep.js' },
     engines: { node: `>=${MIN_NODE_MAJOR}` },
     dependencies: Object.fromEntries(
       NATIVE_PACKAGES.map((one) => [one, readManifest(installedDirOf(one)).version]),
@@ -91,8 +89,7 @@ export async function applicationFiles(version: string): Promise<Entry[]> {
   const { files, dataPaths } = await bundle
   return [
     textEntry('package.json', packageJson(version)),
-    textEntry('skep.js', launcherScript(`await (await import('./${BUNDLE_DIR}/main.mjs')).main()`), 0o755),
-    textEntry('kubectl-skep.js', launcherScript(`await import('./${BUNDLE_DIR}/kubectl-skep.mjs')`), 0o755),
+    textEntry('skep.js', LAUNCHER_SCRIPT, 0o755),
     textEntry('THIRD-PARTY-NOTICES.txt', thirdPartyNotices(await bundle)),
     ...['LICENSE', 'README.md', 'CHANGELOG.md', ...dataPaths].flatMap((path) => fileEntriesAt(ROOT, path)),
     ...files,

@@ -14,7 +14,6 @@ export const BUNDLE_DIR = 'bundle'
 const ENTRY_POINTS = {
   main: join(ROOT, 'main.ts'),
   'compile-cache': join(ROOT, 'cli/startup/compile-cache.ts'),
-  'kubectl-skep': join(ROOT, 'operator/plugin/plugin.ts'),
 }
 /** Matches a package that is loaded on demand. */
 const LAZY_REQUIRE_PATTERN = /createRequire\(import\.meta\.url\)\(\s*'([^']+)',?\s*\)/g
@@ -47,7 +46,7 @@ const withoutSources = (dataPaths: Set<string>, lazyModules: Map<string, string>
       const code = source
         // Node.js does not strip types below node_modules, where npm installs the release.
         .replace(/\/skep\.ts(?=', import\.meta\.url)/g, '/skep.js')
-        .replaceAll('import.meta.main', String(path === ENTRY_POINTS['kubectl-skep']))
+        .replaceAll('import.meta.main', 'false')
       for (const [, url, name] of code.matchAll(RELATIVE_PATH_PATTERN)) {
         const dataPath = relative(ROOT, join(dirname(path), url ?? name!))
         if (!UNCOPIED_PATH_PATTERN.test(dataPath)) dataPaths.add(dataPath)
