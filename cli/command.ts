@@ -2,14 +2,25 @@
 // process.
 
 // biome-ignore lint/style/noRestrictedImports: this file wraps the package
-import { Command, CommanderError, Option as Flag, InvalidArgumentError } from 'commander'
-import { USAGE } from './exit-codes.ts'
+import { Command, CommanderError, Option as Flag, InvalidArgumentError, type OptionValues } from 'commander'
+import { FAILURE, USAGE } from './exit-codes.ts'
 
-export { Command, CommanderError, Flag, InvalidArgumentError }
+export { Command, CommanderError, Flag, InvalidArgumentError, type OptionValues }
 
-/** An invalid command line. The message is shown to the user, and the exit code is 64. */
-export class UsageError extends Error {
-  readonly exitCode = USAGE
+/** An expected failure that ends a command. The message is shown to the user without a stack trace. */
+export class ExitError extends Error {
+  readonly exitCode: number
+  constructor(message: string, exitCode = FAILURE, options?: ErrorOptions) {
+    super(message, options)
+    this.exitCode = exitCode
+  }
+}
+
+/** An invalid command line. The exit code is 64. */
+export class UsageError extends ExitError {
+  constructor(message: string, options?: ErrorOptions) {
+    super(message, USAGE, options)
+  }
 }
 
 /** Help width when the output is not a terminal, and the minimum width at which descriptions wrap. */

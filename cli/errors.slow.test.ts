@@ -85,7 +85,7 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     ['skep announce --timeout x udp://127.0.0.1:1', 64, /seconds up to 600; see skep announce --help/],
     ['skep multicast --group 192.0.2.1:5556', 64, /--group is .*: it must be an IPv4 multicast address/],
     ['skep multicast --group off --group6 off', 64, /cannot both be off/],
-    ['skep discover --timeout x', 64, /--timeout is "x": it must be a duration/],
+    ['skep discover --timeout x', 64, /--timeout x: expected a duration/],
     ['skep discover --interface nosuch0', 69, /--interface nosuch0: no such interface is up/],
     ['skep ctl nonsense', 64, /unknown command 'nonsense'; see skep ctl --help/],
     ['skep ctl status --nonsense', 64, /unknown option '--nonsense'; see skep ctl status --help/],

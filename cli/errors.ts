@@ -1,7 +1,7 @@
 // Error reporting for all programs: `skep: cause; what to do` on stderr, with an exit code from
 // exit-codes.ts. Stack traces are printed only for bugs.
 
-import { type Command, CommanderError, UsageError } from './command.ts'
+import { type Command, CommanderError, ExitError } from './command.ts'
 import { INTERNAL, OK, USAGE } from './exit-codes.ts'
 
 type WriteText = (text: string) => void
@@ -18,7 +18,7 @@ export function printErrorLines(text: string, write = writeToStderr): void {
  */
 export function reportError(error: unknown, commandName: string, write = writeToStderr): number {
   if (error instanceof CommanderError && error.exitCode === 0) return OK
-  if (error instanceof UsageError) {
+  if (error instanceof ExitError) {
     printErrorLines(error.message, write)
     return error.exitCode
   }

@@ -9,6 +9,7 @@ import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
+import { createInvocation } from '@skep/cli/subcommand.ts'
 import { makeTempDir, startTestAgent } from '../running-agent.case.ts'
 import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
 import type { AgentClient } from './connection.ts'
@@ -24,14 +25,18 @@ async function runSubcommand(
 ) {
   const [out, errors]: [string[], string[]] = [[], []]
   const { signal: interruptSignal } = new AbortController()
-  const print = (line: string): void => void out.push(line)
-  const printToStderr = (line: string): void => void errors.push(line)
-  const context = { client, json: options.json === true, options, print, printToStderr, interruptSignal }
+  const writeStdout = (line: string): void => void out.push(line.trimEnd())
+  const writeStderr = (line: string): void => void errors.push(line.trimEnd())
+  const context = {
+    ...createInvocation(options, { environment: {}, writeStdout, writeStderr }),
+    client,
+    interruptSignal,
+  }
   const code = await ADD_PUBLISH_EXPORT_COMMANDS.find((subcommand) => subcommand.name === name)!.run(
     context,
     ...args,
   )
-  return { code, out, errors }
+  return { code: code ?? OK, out, errors }
 }
 
 test('add continues after an invalid source and reports every result', async (t) => {

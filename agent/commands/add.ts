@@ -5,7 +5,8 @@ import { createReadStream } from 'node:fs'
 import { readFile, stat, writeFile } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import type { Readable } from 'node:stream'
-import { UsageError } from '@skep/cli/command.ts'
+import { parseArgument, parseChoice } from '@skep/cli/arguments.ts'
+import { ExitError, UsageError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, IO, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { parseBytes } from '@skep/cli/options/values.ts'
@@ -15,9 +16,7 @@ import type { AddResult, CommandInput, ExportResult, PublishResult } from '@skep
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { formatCount } from '@skep/wire/format.ts'
-import { AgentError } from './connection.ts'
-import { selectTorrent } from './selectors.ts'
-import { type CommandContext, printJson, resolvePathForAgent, type Subcommand } from './subcommand.ts'
+import { type AgentSubcommand, type CommandContext, findTorrent, resolvePathForAgent } from './subcommand.ts'
 import { waitForTorrentsToFinish } from './watch.ts'
 
 /** Delay before hashing progress is first printed, in milliseconds. */
@@ -30,11 +29,11 @@ const WITH_PASSKEYS_OPTION = [
   'Include all tracker URLs, web seeds and comments. Anyone who gets them can use your passkey.',
 ] as const
 
-export const ADD_PUBLISH_EXPORT_COMMANDS: readonly Subcommand[] = [
+export const ADD_PUBLISH_EXPORT_COMMANDS: readonly AgentSubcommand[] = [
   {
     name: 'add',
     summary: 'Download torrents, then seed them.',
-    positionalArguments: [
+    args: [
       [
         '<magnet|file|url...>',
         'magnet links, info-hashes, URLs, .torrent or .magnet files; - is standard input',
@@ -62,7 +61,7 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly Subcommand[] = [
   {
     name: 'publish',
     summary: 'Create a torrent from a file, directory or URL, and seed it.',
-    positionalArguments: [
+    args: [
       [
         '<path|url>',
         "file or directory on the agent's machine, in --download-dir or a --share-dir; or an HTTP(S) URL",
@@ -90,7 +89,7 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly Subcommand[] = [
   {
     name: 'export',
     summary: 'Write a .torrent file and print the magnet link.',
-    positionalArguments: [
+    args: [
       ['<torrent>', 'info-hash, info-hash prefix or name'],
       ['[file]', 'output file (default: NAME.torrent); - is standard output'],
     ],
@@ -105,11 +104,11 @@ type TorrentSource = Extract<CommandInput, { command: 'add' }>['source']
  * One link or .torrent file to add. `label` names it in errors. `source` is an error if the input cannot be
  * read.
  */
-type AddInput = { readonly label: string; readonly source: TorrentSource | AgentError }
+type AddInput = { readonly label: string; readonly source: TorrentSource | ExitError }
 
 const invalidInput = (label: string, reason: string): AddInput => ({
   label,
-  source: new AgentError(reason, USAGE),
+  source: new ExitError(reason, USAGE),
 })
 
 /**
@@ -188,8 +187,8 @@ async function runAddCommand(context: CommandContext, ...args: string[]): Promis
   for (const arg of args)
     for await (const { label, source } of expandArgumentToInputs(arg)) {
       if (interruptSignal.aborted) return FAILURE
-      const result = source instanceof AgentError ? source : await sendAddRequest(context, source)
-      if (result instanceof AgentError) {
+      const result = source instanceof ExitError ? source : await sendAddRequest(context, source)
+      if (result instanceof ExitError) {
         if (code === OK) code = result.exitCode
         printToStderr(`${sanitizeForTerminal(label)}: ${sanitizeForTerminal(result.message)}`)
         if (json) print(JSON.stringify({ source: label, error: result.message }))
@@ -212,52 +211,51 @@ async function runAddCommand(context: CommandContext, ...args: string[]): Promis
 async function sendAddRequest(
   context: CommandContext,
   source: TorrentSource,
-): Promise<AddResult | AgentError> {
+): Promise<AddResult | ExitError> {
   const { folder, tracker, label, category, paused, choose, sequential, overwrite } = context.options
   return await context.client
     .request({
       command: 'add',
       source,
       start: paused === true ? 'paused' : choose === true ? 'metadata' : 'now',
-      ...(folder === undefined ? {} : { folder: resolvePathForAgent(context, String(folder)) }),
-      ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
-      ...(label === undefined ? {} : { labels: label as string[] }),
-      ...(category === undefined ? {} : { category: String(category) }),
+      ...(folder === undefined ? {} : { folder: resolvePathForAgent(context, folder) }),
+      trackers: tracker,
+      labels: label,
+      category,
       sequential: sequential === true,
-      ...(overwrite === true && { overwrite }),
+      overwrite,
     })
-    .catch((error: AgentError) => error)
+    .catch((error: ExitError) => error)
 }
 
-async function runPublishCommand(context: CommandContext, path = ''): Promise<number> {
-  const { client, json, print, printToStderr, options } = context
+async function runPublishCommand(context: CommandContext, path = ''): Promise<void> {
+  const { client, json, printToStderr, options, printResult } = context
   const { name, tracker, version, comment, pieceLength, sha256, authorizationFile } = options
   const isUrl = /^https?:\/\//i.test(path)
   const authorization =
     authorizationFile === undefined
       ? undefined
-      : await readFile(String(authorizationFile), 'utf8').catch((error) => {
+      : await readFile(authorizationFile, 'utf8').catch((error) => {
           throw new UsageError(`--authorization-file ${authorizationFile}: ${describeFileError(error)}`)
         })
-  const pieceLengthBytes = pieceLength === undefined ? undefined : parseBytes(String(pieceLength))
-  if (pieceLengthBytes === null)
-    throw new UsageError(`--piece-length ${pieceLength}: expected a size such as 1MiB`)
-  if (version !== undefined && !isTorrentVersion(version))
-    throw new UsageError(`--version ${version}: expected v1, v2 or hybrid`)
+
   let lastReported = 0
   const startedAt = performance.now()
   const published = await client.request(
     {
       command: 'publish',
       path: isUrl ? path : resolvePathForAgent(context, path),
-      ...(sha256 === undefined ? {} : { sha256: String(sha256).toLowerCase() }),
-      ...(authorization === undefined ? {} : { authorization: authorization.trim() }),
+      sha256: sha256?.toLowerCase(),
+      authorization: authorization?.trim(),
       private: options.private === true,
-      ...(name === undefined ? {} : { name: String(name) }),
-      ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
-      ...(version === undefined ? {} : { version }),
-      ...(comment === undefined ? {} : { comment: String(comment) }),
-      ...(pieceLengthBytes === undefined ? {} : { pieceLengthBytes }),
+      name,
+      trackers: tracker,
+      version: parseChoice('--version', version, ['v1', 'v2', 'hybrid']),
+      comment,
+      pieceLengthBytes: parseArgument('--piece-length', pieceLength, {
+        expected: 'a size such as 1MiB',
+        parse: parseBytes,
+      }),
       passkeys: options.withPasskeys === true,
     },
     (fraction) => {
@@ -269,9 +267,7 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<nu
     },
   )
   reportOmittedPasskeyFields(context, published)
-  if (json) printJson(context, published)
-  else print(`${published.infoHash}\n${published.magnet}\n${published.torrent}`)
-  return OK
+  printResult(published, `${published.infoHash}\n${published.magnet}\n${published.torrent}`)
 }
 
 function reportOmittedPasskeyFields(
@@ -289,12 +285,9 @@ function reportOmittedPasskeyFields(
   )
 }
 
-const isTorrentVersion = (arg: unknown): arg is 'v1' | 'v2' | 'hybrid' =>
-  arg === 'v1' || arg === 'v2' || arg === 'hybrid'
-
-async function runExportCommand(context: CommandContext, arg = '', file?: string): Promise<number> {
-  const { client, json, print, options } = context
-  const { infoHash } = selectTorrent(arg, (await client.request({ command: 'list' })).torrents)
+async function runExportCommand(context: CommandContext, arg = '', file?: string): Promise<void> {
+  const { client, options, printResult } = context
+  const { infoHash } = await findTorrent(context, arg)
   const passkeys = options.withPasskeys === true
   const exported = await client.request({ command: 'export', torrent: infoHash, passkeys })
   const { name, torrent, magnet } = exported
@@ -302,7 +295,7 @@ async function runExportCommand(context: CommandContext, arg = '', file?: string
   const bytes = Buffer.from(torrent, 'base64')
   if (file === '-') {
     process.stdout.write(bytes)
-    return OK
+    return
   }
   const path = file ?? `${toSafeFileName(name)}.torrent`
   try {
@@ -314,11 +307,9 @@ async function runExportCommand(context: CommandContext, arg = '', file?: string
       EEXIST: 'a different file has this name; name another file, or overwrite it with --force',
       ENOENT: 'no such directory',
     }[code ?? '']
-    throw new AgentError(`${path}: ${reasons ?? describeFileError(error)}`, IO)
+    throw new ExitError(`${path}: ${reasons ?? describeFileError(error)}`, IO)
   }
-  if (json) printJson(context, { ...exported, infoHash, torrent: resolve(path) })
-  else print(`${path}\n${magnet}`)
-  return OK
+  printResult({ ...exported, infoHash, torrent: resolve(path) }, `${path}\n${magnet}`)
 }
 
 /** Writes an exported .torrent file. Without `force`, rejects with `EEXIST` if `path` is a different file. */

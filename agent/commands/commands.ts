@@ -2,20 +2,18 @@
 // its control socket and print tables, or JSON with `--json`.
 
 import { type Command, newCommand } from '@skep/cli/command.ts'
-import { printErrorLines } from '@skep/cli/errors.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
+import { createInvocation, runSubcommands } from '@skep/cli/subcommand.ts'
 import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
-import { type AgentClient, AgentError } from './connection.ts'
 import { addConnectionOptions, connectToAgent } from './connection-options.ts'
 import { LIMIT_COMMANDS } from './limit.ts'
 import { MANAGE_COMMANDS } from './manage.ts'
 import { MODIFY_COMMANDS } from './modify.ts'
 import { PAIRING_COMMANDS } from './pair.ts'
 import { READ_ONLY_SUBCOMMANDS } from './show.ts'
-import type { Subcommand } from './subcommand.ts'
+import type { AgentSubcommand } from './subcommand.ts'
 
-export const SUBCOMMANDS: readonly Subcommand[] = [
+export const SUBCOMMANDS: readonly AgentSubcommand[] = [
   ...ADD_PUBLISH_EXPORT_COMMANDS,
   ...READ_ONLY_SUBCOMMANDS,
   ...MODIFY_COMMANDS,
@@ -25,9 +23,7 @@ export const SUBCOMMANDS: readonly Subcommand[] = [
   {
     name: 'import',
     summary: 'Take over the torrents and files of qBittorrent or Transmission.',
-    positionalArguments: [
-      ['<profile>', "the other client's data directory, or the home directory of its user"],
-    ],
+    args: [['<profile>', "the other client's data directory, or the home directory of its user"]],
     options: [
       ['--dry-run', 'Print what would be imported, and change nothing.'],
       ['--paused', 'Import all torrents paused.'],
@@ -46,72 +42,23 @@ export const SUBCOMMANDS: readonly Subcommand[] = [
 /** Names of the `skep agent` subcommands. Used for shell completion and to distinguish them from options. */
 export const AGENT_COMMAND_NAMES: readonly string[] = SUBCOMMANDS.map(({ name }) => name)
 
-export async function runAgentCommands(args: string[]): Promise<number> {
-  let code = OK
-  const program = newCommand('skep agent', 'Control a running agent.')
-  program.usage('[options] <command>').enablePositionalOptions(false)
-  for (const subcommand of SUBCOMMANDS) {
-    const command = registerSubcommand(program, subcommand)
-    command.action(async (...actionArgs: unknown[]) => {
-      // Commander passes the positional arguments first (arrays if variadic), then the options and the
-      // command. Drop those last two.
-      const positionals = actionArgs.slice(0, -2).flat() as (string | undefined)[]
-      code = await runSubcommand(
-        subcommand,
-        command,
-        positionals.filter((arg) => arg !== undefined),
-      )
-    })
-  }
-  await program.parseAsync(args, { from: 'user' })
-  return code
-}
+export const runAgentCommands = (args: string[]): Promise<number> =>
+  runSubcommands(
+    newCommand('skep agent', 'Control a running agent.'),
+    SUBCOMMANDS,
+    args,
+    addConnectionOptions,
+    runSubcommand,
+  )
 
-function registerSubcommand(program: Command, subcommand: Subcommand): Command {
-  const command = program.command(subcommand.name).description(subcommand.summary)
-  for (const [syntax, text] of subcommand.positionalArguments ?? []) command.argument(syntax, text)
-  // Make list options repeatable instead of variadic. A variadic option would consume the torrent arguments
-  // after it.
-  for (const [flags, text] of subcommand.options ?? [])
-    if (flags.endsWith('...>'))
-      command.option(flags.replace('...', ''), `${text} Can be repeated.`, collectRepeatedOption)
-    else command.option(flags, text)
-  if (subcommand.extraHelpText !== undefined) command.addHelpText('after', `\n${subcommand.extraHelpText}`)
-  return addConnectionOptions(command)
-    .option('--json', 'Print JSON.')
-    .exitOverride()
-    .configureOutput({ outputError: () => {} })
-    .showSuggestionAfterError(true)
-    .allowExcessArguments(false)
-}
-
-const collectRepeatedOption = (value: string, before: readonly string[] = []): readonly string[] => [
-  ...before,
-  value,
-]
-
-async function runSubcommand(
-  subcommand: Subcommand,
-  command: Command,
-  positionals: readonly string[],
-): Promise<number> {
+async function runSubcommand(subcommand: AgentSubcommand, command: Command, args: string[]) {
   const options = command.opts()
-  const json = options.json === true
-  const print = (text: string): void => void process.stdout.write(`${text}\n`)
-  const watches = options.watch === true || options.wait === true
-  let client: AgentClient | null = null
+  const client = await connectToAgent(command, process.env)
   try {
-    client = await connectToAgent(command, process.env)
-    const interruptSignal = watches ? catchSignals().startupSignal : new AbortController().signal
-    return await subcommand.run(
-      { client, json, options, print, printToStderr: printErrorLines, interruptSignal },
-      ...positionals,
-    )
-  } catch (error) {
-    if (!(error instanceof AgentError)) throw error
-    printErrorLines(error.message)
-    return error.exitCode
+    const interruptSignal =
+      options.watch || options.wait ? catchSignals().startupSignal : new AbortController().signal
+    return await subcommand.run({ ...createInvocation(options), client, interruptSignal }, ...args)
   } finally {
-    client?.close()
+    client.close()
   }
 }

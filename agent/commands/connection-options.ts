@@ -3,12 +3,12 @@
 
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type Command, UsageError } from '@skep/cli/command.ts'
+import { type Command, ExitError, UsageError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { NO_PERMISSION, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
-import { AgentClient, AgentError } from './connection.ts'
+import { AgentClient } from './connection.ts'
 
 const DEFAULT_DATA_DIR = './skep-data/agent'
 /** The file in the agent's data directory that contains the token for its control port. */
@@ -30,16 +30,9 @@ export const addConnectionOptions = (command: Command): Command =>
     )
     .option('--token-file <file>', 'Token file to use instead of the one in --data-dir. [SKEP_AGENT_TOKEN]')
 
-type ConnectionOptions = {
-  readonly agent?: string
-  readonly ca?: string
-  readonly dataDir?: string
-  readonly tokenFile?: string
-}
-
-/** Connects to the agent that the options select. Rejects with a `UsageError` or an `AgentError`. */
+/** Connects to the agent that the options select. Rejects with an `ExitError`. */
 export async function connectToAgent(command: Command, environment: NodeJS.ProcessEnv): Promise<AgentClient> {
-  const { agent, ca, dataDir, tokenFile } = command.opts<ConnectionOptions>()
+  const { agent, ca, dataDir, tokenFile } = command.opts()
   await trustCaFile(ca ?? null)
   const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || DEFAULT_DATA_DIR)
   const address =
@@ -76,7 +69,7 @@ async function loadControlToken(folder: string, file: string | undefined, variab
 
 function throwTokenFileError(path: string, error: unknown): never {
   const isMissing = (error as NodeJS.ErrnoException).code === 'ENOENT'
-  throw new AgentError(
+  throw new ExitError(
     isMissing
       ? `no agent found: ${path} does not exist; ` +
           'start one with skep agent or skep start, or select one with --data-dir'

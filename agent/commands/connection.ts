@@ -1,6 +1,7 @@
 // The CLI's WebSocket connection to a running agent. It matches responses to commands and passes on state
 // updates. Reconnecting is left to the caller.
 
+import { ExitError } from '@skep/cli/command.ts'
 import { FAILURE, NO_PERMISSION, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import type { CommandInput, ErrorCode, MessageFromAgent, Results } from '@skep/wire/agent/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
@@ -9,16 +10,6 @@ import { WebSocket } from 'ws'
 /** Time to wait for the agent's `welcome` message. */
 const CONNECT_TIMEOUT_MS = 10_000
 const HTTPS_PREFIX_PATTERN = /^https:\/\//
-
-/** A command failure, with a message for the user and the process exit code. */
-export class AgentError extends Error {
-  readonly exitCode: number
-
-  constructor(message: string, exitCode: number) {
-    super(message)
-    this.exitCode = exitCode
-  }
-}
 
 const EXIT_CODE_BY_ERROR: { readonly [code in ErrorCode]: number } = {
   malformed: USAGE,
@@ -36,7 +27,7 @@ type ResultOfRequest<A> = A extends { command: infer C extends keyof Results } ?
 
 type PendingRequest = {
   readonly resolve: (result: never) => void
-  readonly reject: (error: AgentError) => void
+  readonly reject: (error: ExitError) => void
   readonly onProgress: (fraction: number) => void
 }
 
@@ -44,7 +35,7 @@ export class AgentClient {
   private readonly socket: WebSocket
   private readonly pendingRequestsById = new Map<number, PendingRequest>()
   private lastRequestId = 0
-  private closeError: AgentError | null = null
+  private closeError: ExitError | null = null
   /** The agent's address, as HOST:PORT. */
   readonly agentHostPort: string
   /** Origin of the agent's HTTP URLs for browsers and media players. */
@@ -54,7 +45,7 @@ export class AgentClient {
   /** Called for each message that is not a reply or progress report, such as states, patches and details. */
   onMessage: (message: MessageFromAgent) => void = () => {}
   /** Called once when the agent or the network closes the connection. */
-  onDisconnect: (error: AgentError) => void = () => {}
+  onDisconnect: (error: ExitError) => void = () => {}
 
   private constructor(address: string, secure: boolean, socket: WebSocket) {
     this.agentHostPort = address
@@ -67,7 +58,7 @@ export class AgentClient {
     })
   }
 
-  /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `AgentError`. */
+  /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `ExitError`. */
   static async open(address: string, token: string): Promise<AgentClient> {
     const hostPort = address.replace(HTTPS_PREFIX_PATTERN, '')
     const secure = hostPort !== address
@@ -77,7 +68,7 @@ export class AgentClient {
     const timeout = setTimeout(
       () =>
         client.closeWithError(
-          new AgentError(`${hostPort} did not respond within ${CONNECT_TIMEOUT_MS / 1000} s`, UNAVAILABLE),
+          new ExitError(`${hostPort} did not respond within ${CONNECT_TIMEOUT_MS / 1000} s`, UNAVAILABLE),
         ),
       CONNECT_TIMEOUT_MS,
     )
@@ -101,7 +92,7 @@ export class AgentClient {
 
   /**
    * Sends a command and returns its result. For long-running commands, `onProgress` is called with a
-   * fraction from 0 to 1. Rejects with an `AgentError`.
+   * fraction from 0 to 1. Rejects with an `ExitError`.
    */
   request<const A extends AgentRequest>(
     command: A,
@@ -128,13 +119,13 @@ export class AgentClient {
       this.pendingRequestsById.delete(message.id)
       if ('error' in message)
         waiting?.reject(
-          new AgentError(message.error.message, EXIT_CODE_BY_ERROR[message.error.code] ?? FAILURE),
+          new ExitError(message.error.message, EXIT_CODE_BY_ERROR[message.error.code] ?? FAILURE),
         )
       else waiting?.resolve(message.result as never)
     }
   }
 
-  private closeWithError(error: AgentError): void {
+  private closeWithError(error: ExitError): void {
     if (this.closeError !== null) return
     this.closeError = error
     for (const { reject } of this.pendingRequestsById.values()) reject(error)
@@ -145,24 +136,23 @@ export class AgentClient {
 }
 
 /** Returns the error for a failed connection, with the most likely fix. */
-const unreachableError = (address: string, secure: boolean): AgentError =>
-  new AgentError(
+const unreachableError = (address: string, secure: boolean): ExitError =>
+  new ExitError(
     secure
       ? `cannot connect to an agent at https://${address}; if its certificate is from a private CA, pass --ca`
       : `cannot connect to an agent at ${address}; start one with skep agent, or pass --agent HOST:PORT (https://HOST:PORT for TLS)`,
     UNAVAILABLE,
   )
 
-const closeError = (code: number, address: string): AgentError => {
+const closeError = (code: number, address: string): ExitError => {
   if (code === CLOSE.unauthorized)
-    return new AgentError(
+    return new ExitError(
       `the agent at ${address} rejected the token; check --data-dir or --token-file`,
       NO_PERMISSION,
     )
-  if (code === CLOSE.busy)
-    return new AgentError(`the agent at ${address} has too many connections`, TEMPORARY)
-  if (code === CLOSE.stopping) return new AgentError(`the agent at ${address} is shutting down`, TEMPORARY)
+  if (code === CLOSE.busy) return new ExitError(`the agent at ${address} has too many connections`, TEMPORARY)
+  if (code === CLOSE.stopping) return new ExitError(`the agent at ${address} is shutting down`, TEMPORARY)
   if (code === CLOSE.malformed)
-    return new AgentError(`the agent at ${address} uses a different protocol version`, FAILURE)
-  return new AgentError(`the connection to ${address} was lost (code ${code})`, TEMPORARY)
+    return new ExitError(`the agent at ${address} uses a different protocol version`)
+  return new ExitError(`the connection to ${address} was lost (code ${code})`, TEMPORARY)
 }

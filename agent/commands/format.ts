@@ -1,8 +1,10 @@
 // Formats torrents, files and peers for the terminal. Lines are aligned and truncated to the terminal width,
 // and untrusted names are sanitized.
 
-import { formatMilliseconds } from '@skep/cli/options/values.ts'
-import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { formatRoughDuration } from '@skep/cli/options/values.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import type { Column } from '@skep/cli/terminal/table.ts'
+import { fixedWidthTable } from '@skep/cli/terminal/table.ts'
 import type {
   AgentRow,
   Details,
@@ -24,14 +26,6 @@ const FULL_INFO_HASH_MIN_COLUMNS = 120
 const ALL_FIELDS_MIN_COLUMNS = 104
 const SHORT_INFO_HASH_DIGITS = 8
 
-type TorrentTableColumn = {
-  readonly title: string
-  readonly width: number
-  /** True if the column is omitted on narrow terminals. */
-  readonly isHiddenWhenNarrow?: true
-  readonly formatCell: (torrent: TorrentRow) => string
-}
-
 const formatRate = (bytesPerSecond: number): string =>
   bytesPerSecond < 1 ? '-' : `${formatSize(Math.round(bytesPerSecond))}/s`
 
@@ -39,36 +33,16 @@ const formatRate = (bytesPerSecond: number): string =>
 export const formatPercent = (fraction: number): string =>
   `${(Math.floor(fraction * 1000) / 10).toFixed(1)} %`
 
-const torrentTableColumns = (infoHashDigits: number): readonly TorrentTableColumn[] => [
-  { title: 'state', width: 12, formatCell: ({ state }) => state },
-  { title: 'done', width: 8, formatCell: ({ progress }) => formatPercent(progress) },
-  {
-    title: 'size',
-    width: 11,
-    isHiddenWhenNarrow: true,
-    formatCell: ({ sizeBytes }) => (sizeBytes === 0 ? '-' : formatSize(sizeBytes)),
-  },
-  { title: 'down', width: 13, formatCell: ({ downBytesPerSecond }) => formatRate(downBytesPerSecond) },
-  { title: 'up', width: 13, formatCell: ({ upBytesPerSecond }) => formatRate(upBytesPerSecond) },
-  {
-    title: 'left',
-    width: 8,
-    formatCell: ({ secondsLeft }) => (secondsLeft === null ? '-' : formatDuration(secondsLeft)),
-  },
-  { title: 'peers', width: 6, formatCell: ({ peers }) => formatNumber(peers) },
-  {
-    title: 'info-hash',
-    width: Math.max(infoHashDigits, 9) + 2,
-    isHiddenWhenNarrow: true,
-    formatCell: ({ infoHash }) => infoHash.slice(0, infoHashDigits),
-  },
+const torrentTableColumns = (infoHashDigits: number): readonly Column<TorrentRow>[] => [
+  ['state', 11, ({ state }) => state],
+  ['done', 8, ({ progress }) => formatPercent(progress)],
+  ['size', 11, ({ sizeBytes }) => (sizeBytes === 0 ? '-' : formatSize(sizeBytes))],
+  ['down', 13, ({ downBytesPerSecond }) => formatRate(downBytesPerSecond)],
+  ['up', 13, ({ upBytesPerSecond }) => formatRate(upBytesPerSecond)],
+  ['left', 8, ({ secondsLeft }) => (secondsLeft === null ? '-' : formatRoughDuration(secondsLeft))],
+  ['peers', 6, ({ peers }) => formatNumber(peers)],
+  ['info-hash', Math.max(infoHashDigits, 9) + 2, ({ infoHash }) => infoHash.slice(0, infoHashDigits)],
 ]
-
-/** Formats a duration with at most two units, such as `3h20m` or `45s`. */
-export function formatDuration(seconds: number): string {
-  const s = Math.ceil(seconds)
-  return formatMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
-}
 
 /**
  * Returns the lines of the torrent table. `columns` is the terminal width, or Infinity to disable truncation.
@@ -76,24 +50,13 @@ export function formatDuration(seconds: number): string {
 export function formatTorrentTable(torrents: readonly TorrentRow[], columns: number): readonly string[] {
   const visibleColumns = torrentTableColumns(
     columns < FULL_INFO_HASH_MIN_COLUMNS ? SHORT_INFO_HASH_DIGITS : 40,
-  ).filter(({ isHiddenWhenNarrow }) => isHiddenWhenNarrow !== true || columns >= ALL_FIELDS_MIN_COLUMNS)
-  const line = (cells: readonly string[], name: string): string =>
-    truncateToColumns(
-      `${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.width)).join('')}  ${name}`.slice(1),
-      columns,
-    )
-  return [
-    line(
-      visibleColumns.map(({ title }) => title),
-      'name',
-    ),
-    ...torrents.map((torrent) =>
-      line(
-        visibleColumns.map(({ formatCell }) => formatCell(torrent)),
-        sanitizeForTerminal(torrent.problem === null ? torrent.name : `${torrent.name}: ${torrent.problem}`),
-      ),
-    ),
-  ]
+  ).filter(([title]) => columns >= ALL_FIELDS_MIN_COLUMNS || !['size', 'info-hash'].includes(title))
+  const { headerLine, formatRow } = fixedWidthTable(
+    visibleColumns,
+    ({ name, problem }) => (problem === null ? name : `${name}: ${problem}`),
+    columns,
+  )
+  return [headerLine, ...torrents.map(formatRow)]
 }
 
 /** Returns a one-line summary of the agent's totals. */
@@ -116,7 +79,7 @@ export function formatProgressLine(torrent: TorrentRow): string {
   return [
     `${sanitizeForTerminal(name)}: ${state} ${formatPercent(progress)}${sizeBytes === 0 ? '' : ` of ${formatSize(sizeBytes)}`}`,
     `${formatRate(downBytesPerSecond)} from ${formatCount(peers, 'peer')}`,
-    ...(secondsLeft === null ? [] : [`${formatDuration(secondsLeft)} left`]),
+    ...(secondsLeft === null ? [] : [`${formatRoughDuration(secondsLeft)} left`]),
     ...(problem === null ? [] : [sanitizeForTerminal(problem)]),
   ].join(', ')
 }
@@ -179,7 +142,8 @@ function formatSeedingLines(torrent: TorrentRow): string[] {
   const { goal = {}, goalReached, slowed } = torrent
   const seconds = seedingSecondsOf(torrent, Date.now())
   return [
-    seconds > 0 && `ratio ${shareRatioOf(torrent).toFixed(2)} after seeding for ${formatDuration(seconds)}`,
+    seconds > 0 &&
+      `ratio ${shareRatioOf(torrent).toFixed(2)} after seeding for ${formatRoughDuration(seconds)}`,
     Object.keys(goal).length > 0 && `own seeding goal: ${formatGoal(goal)}`,
     goalReached && `seeding goal reached${slowed ? ', upload is limited' : ''} (skep agent goal)`,
     slowed && !goalReached && 'share ratio reached, upload is limited (skep agent limit --slow-after)',
@@ -188,7 +152,7 @@ function formatSeedingLines(torrent: TorrentRow): string[] {
 
 /** Formats the fields that a seeding goal has, such as `ratio 2, idle time none, then stop`. */
 export function formatGoal({ ratio, seedingSeconds, idleSeconds, action, up }: GoalOverrides): string {
-  const time = (seconds: number | null): string => (seconds === null ? 'none' : formatDuration(seconds))
+  const time = (seconds: number | null): string => (seconds === null ? 'none' : formatRoughDuration(seconds))
   return [
     ratio !== undefined && `ratio ${ratio ?? 'none'}`,
     seedingSeconds !== undefined && `seeding time ${time(seedingSeconds)}`,

@@ -4,7 +4,7 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { isAbsolute, join, relative, resolve } from 'node:path'
-import { UsageError } from '@skep/cli/command.ts'
+import { ExitError, UsageError } from '@skep/cli/command.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { AgentRow } from '@skep/wire/agent/control.ts'
@@ -15,9 +15,8 @@ import * as v from 'valibot'
 import { readQbittorrentProfile } from '../import/qbittorrent.ts'
 import { type Profile, ProfileError } from '../import/saved-torrent.ts'
 import { readTransmissionProfile } from '../import/transmission.ts'
-import { AgentError } from './connection.ts'
 import { formatPercent } from './format.ts'
-import { type CommandContext, printJson } from './subcommand.ts'
+import type { CommandContext } from './subcommand.ts'
 
 const CONNECT_TIMEOUT_MS = 2000
 
@@ -25,9 +24,9 @@ type PathMapper = (path: string) => string
 type Failure = { readonly name: string; readonly error: string }
 
 export async function runImportCommand(context: CommandContext, path: string): Promise<number> {
-  const { client, json, options, print } = context
+  const { client, json, options, print, printResult } = context
   const dryRun = options.dryRun === true
-  const mapPath = createPathMapper((options.mapPath as string[] | undefined) ?? [])
+  const mapPath = createPathMapper(options.mapPath ?? [])
   const profile = readProfile(resolve(path))
   const { agent } = await client.request({ command: 'list' })
   const adapt = await createAdapter(context, profile, agent, mapPath)
@@ -41,7 +40,7 @@ export async function runImportCommand(context: CommandContext, path: string): P
     } catch (error) {
       failed.push({ name, error: (error as Error).message })
     }
-  if (json) printJson(context, { client: profile.clientName, dryRun, torrents, failed })
+  if (json) printResult({ client: profile.clientName, dryRun, torrents, failed })
   else printSummary(context, profile, torrents, failed)
   return failed.length === 0 ? OK : FAILURE
 }
@@ -51,7 +50,7 @@ function readProfile(path: string): Profile {
   try {
     profile = readQbittorrentProfile(path) ?? readTransmissionProfile(path)
   } catch (error) {
-    throw new AgentError(`cannot read the profile in ${path}: ${(error as Error).message}`, FAILURE)
+    throw new ExitError(`cannot read the profile in ${path}: ${(error as Error).message}`)
   }
   if (profile !== null) return profile
   throw new UsageError(

@@ -1,23 +1,23 @@
 // The `skep agent limit` command. It shows and sets global, per-torrent and per-peer rate limits, and the
 // alternative limits with their schedule.
 
+import type { ArgumentType } from '@skep/cli/arguments.ts'
+import { parseArgumentOrNone, parseChoice } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
 import { parseBytes } from '@skep/cli/options/values.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Settings, TorrentRow } from '@skep/wire/agent/control.ts'
 import { DAY_NAMES, formatLimitSettings, formatRateLimits } from './format.ts'
-import { selectTorrents } from './selectors.ts'
-import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
+import { type AgentSubcommand, type CommandContext, findTorrents, infoHashesOf } from './subcommand.ts'
 
 /** Default upload limit for a torrent that has reached the `--slow-after` share ratio. */
 const DEFAULT_SLOW_SEEDING_RATE = '50KiB'
 
-export const LIMIT_COMMANDS: readonly Subcommand[] = [
+export const LIMIT_COMMANDS: readonly AgentSubcommand[] = [
   {
     name: 'limit',
     summary: 'Set or show the rate limits of the agent, torrents or a peer.',
-    positionalArguments: [['[torrent...]', 'info-hashes, prefixes, names, or all; omit for the whole agent']],
+    args: [['[torrent...]', 'info-hashes, prefixes, names, or all; omit for the whole agent']],
     options: [
       ['--down <rate>', 'Download limit in bytes per second, such as 500KiB or 20MB, or none.'],
       ['--up <rate>', 'Upload limit in bytes per second, or none.'],
@@ -36,83 +36,74 @@ export const LIMIT_COMMANDS: readonly Subcommand[] = [
   },
 ]
 
-/**
- * Parses a rate option into bytes per second. Returns null for `none` (unlimited), and undefined if the
- * option was not given.
- */
-function parseRateOption(flag: string, text: unknown): number | null | undefined {
-  if (text === undefined) return undefined
-  if (text === 'none') return null
-  const bytes = parseBytes(String(text))
-  if (bytes !== null && bytes >= 1024) return bytes
-  throw new UsageError(
-    `--${flag} ${text}: expected bytes per second, such as 500KiB (at least 1KiB), or none`,
-  )
+const RATE_LIMIT: ArgumentType<number> = {
+  expected: 'bytes per second, such as 500KiB (at least 1KiB)',
+  parse(text) {
+    const bytes = parseBytes(text)
+    return bytes !== null && bytes >= 1024 ? bytes : null
+  },
 }
 
-async function runLimitCommand(context: CommandContext, ...args: string[]): Promise<number> {
-  const { client, options } = context
-  const { peer, alternative: on, schedule } = options
-  const down = parseRateOption('down', options.down)
-  const up = parseRateOption('up', options.up)
-  const rates = { ...(down === undefined ? {} : { down }), ...(up === undefined ? {} : { up }) }
+async function runLimitCommand(context: CommandContext, ...args: string[]): Promise<void> {
+  const { client, options, printResult } = context
+  const { peer } = options
+  const down = parseArgumentOrNone('--down', options.down, RATE_LIMIT)
+  const up = parseArgumentOrNone('--up', options.up, RATE_LIMIT)
+
   if (args.length > 0) {
     if (Object.keys(options).some((name) => /^(alternative|schedule|slow)/.test(name)))
       throw new UsageError(
         '--schedule, --alternative and --slow-after apply to the whole agent; omit the torrent',
       )
-    const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
+    const selected = await findTorrents(context, args)
     if (down === undefined && up === undefined) {
       if (peer !== undefined) throw new UsageError('--peer needs --down or --up')
       printTorrentLimits(context, selected)
-      return OK
+      return
     }
-    const torrents = selected.map(({ infoHash }) => infoHash)
+    const torrents = infoHashesOf(selected)
     if (torrents.length > 0)
       await client.request({
         command: 'limit',
         torrents,
-        ...rates,
-        ...(peer === undefined ? {} : { peer: String(peer) }),
+        down,
+        up,
+        peer,
       })
-    if (context.json) printJson(context, { torrents, ...rates })
-    else context.print(`limited: ${selected.map(({ name }) => sanitizeForTerminal(name)).join(', ')}`)
-    return OK
+    printResult(
+      { torrents, down, up },
+      `limited: ${selected.map(({ name }) => sanitizeForTerminal(name)).join(', ')}`,
+    )
+    return
   }
   if (peer !== undefined) throw new UsageError('--peer needs a torrent')
   // Validate all options before changing anything.
   let settings = await client.request({ command: 'settings' })
-  const alternative = mergeAlternativeLimits(settings, {
-    down: parseRateOption('alternative-down', options.alternativeDown),
-    up: parseRateOption('alternative-up', options.alternativeUp),
-    on,
-    schedule,
-  })
+  const alternative = mergeAlternativeLimits(settings, options)
   const slowSeeding = parseSlowSeedingOptions(
     settings,
     options.slowAfter,
-    parseRateOption('slow-up', options.slowUp),
+    parseArgumentOrNone('--slow-up', options.slowUp, RATE_LIMIT),
   )
-  if (alternative !== null || slowSeeding !== undefined || down !== undefined || up !== undefined)
+  if (alternative !== undefined || slowSeeding !== undefined || down !== undefined || up !== undefined)
     settings = await client.request({
       command: 'settings',
-      ...rates,
-      ...(alternative === null ? {} : { alternative }),
-      ...(slowSeeding === undefined ? {} : { slowSeeding }),
+      down,
+      up,
+      alternative,
+      slowSeeding,
     })
-  if (context.json) printJson(context, settings)
-  else context.print(formatLimitSettings(settings, (await client.request({ command: 'list' })).agent))
-  return OK
+  printResult(settings, formatLimitSettings(settings, (await client.request({ command: 'list' })).agent))
 }
 
 function printTorrentLimits(context: CommandContext, torrents: readonly TorrentRow[]): void {
   const limits = torrents.map(({ infoHash, name, downLimit, upLimit }) => {
     return { infoHash, name, downLimit, upLimit }
   })
-  if (context.json) printJson(context, limits)
-  else
-    for (const torrent of limits)
-      context.print(`${sanitizeForTerminal(torrent.name)}: ${formatRateLimits(torrent)}`)
+  context.printResult(
+    limits,
+    limits.map((torrent) => `${sanitizeForTerminal(torrent.name)}: ${formatRateLimits(torrent)}`),
+  )
 }
 
 /**
@@ -133,26 +124,21 @@ function parseSlowSeedingOptions(
   return { ratio, up: up ?? slowSeeding?.up ?? parseBytes(DEFAULT_SLOW_SEEDING_RATE)! }
 }
 
-type AlternativeLimitOptions = {
-  readonly down: number | null | undefined
-  readonly up: number | null | undefined
-  readonly on: unknown
-  readonly schedule: unknown
-}
-
-/** Merges the options into the current alternative limits. Returns null if none of the options was given. */
+/** Merges the options into the current alternative limits. Returns undefined if none of them was given. */
 function mergeAlternativeLimits(
   { alternative }: Settings,
-  { down, up, on, schedule }: AlternativeLimitOptions,
-): Settings['alternative'] | null {
-  if (on !== undefined && on !== 'on' && on !== 'off')
-    throw new UsageError(`--alternative ${on}: expected on or off`)
-  if ([down, up, on, schedule].every((option) => option === undefined)) return null
+  options: CommandContext['options'],
+): Settings['alternative'] | undefined {
+  const { schedule } = options
+  const down = parseArgumentOrNone('--alternative-down', options.alternativeDown, RATE_LIMIT)
+  const up = parseArgumentOrNone('--alternative-up', options.alternativeUp, RATE_LIMIT)
+  const on = parseChoice('--alternative', options.alternative, ['on', 'off'])
+  if ([down, up, on, schedule].every((option) => option === undefined)) return undefined
   const changed = {
     down: down === undefined ? alternative.down : down,
     up: up === undefined ? alternative.up : up,
     on: on === undefined ? alternative.on : on === 'on',
-    schedule: schedule === undefined ? alternative.schedule : parseSchedule(String(schedule)),
+    schedule: schedule === undefined ? alternative.schedule : parseSchedule(schedule),
   }
   const flag =
     on === 'on' ? '--alternative on' : schedule !== undefined && schedule !== 'off' ? '--schedule' : null

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { createInvocation } from '@skep/cli/subcommand.ts'
 import { Fixture, singleFileTorrent } from '../ownership.case.ts'
 import { SUBCOMMANDS } from './commands.ts'
 
@@ -9,13 +10,10 @@ test('queue, goal, category, trackers and passkey change one value and keep the 
   const f = await Fixture.startWithFiles(t)
   const run = async (line: string, options: Record<string, unknown> = {}): Promise<string> => {
     const [[name, ...args], lines] = [line.split(' '), [] as string[]]
-    const print = (text: string): void => void lines.push(text)
+    const print = (text: string): void => void lines.push(text.trimEnd())
     const context = {
       client: f.client,
-      json: false,
-      options,
-      print,
-      printToStderr: print,
+      ...createInvocation(options, { environment: {}, writeStdout: print, writeStderr: print }),
       interruptSignal: t.signal,
     }
     await SUBCOMMANDS.find((subcommand) => subcommand.name === name)!.run(context, ...args)

@@ -2,37 +2,44 @@
 // `move`, `rename`, `prioritize` and `connect`, and also `port`. Arguments are resolved before any change is
 // made.
 
+import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { FilePriority, KeptFile, KeptFiles, PeerPriority, TorrentRow } from '@skep/wire/agent/control.ts'
 import { formatCount } from '@skep/wire/format.ts'
-import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
-import { type CommandContext, printJson, resolvePathForAgent, type Subcommand } from './subcommand.ts'
+import { selectFiles } from './selectors.ts'
+import {
+  type AgentSubcommand,
+  type CommandContext,
+  findTorrent,
+  findTorrents,
+  infoHashesOf,
+  resolvePathForAgent,
+} from './subcommand.ts'
 import { waitForTorrentsToFinish } from './watch.ts'
 
 export const TORRENTS_ARGUMENT = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
 export const TORRENT_ARGUMENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
 
-export const MODIFY_COMMANDS: readonly Subcommand[] = [
+export const MODIFY_COMMANDS: readonly AgentSubcommand[] = [
   {
     name: 'pause',
     summary: 'Pause torrents.',
-    positionalArguments: [TORRENTS_ARGUMENT],
+    args: [TORRENTS_ARGUMENT],
     run: createStateCommandAction('pause'),
   },
   {
     name: 'resume',
     summary: 'Resume paused torrents.',
-    positionalArguments: [TORRENTS_ARGUMENT],
+    args: [TORRENTS_ARGUMENT],
     options: [['--force', 'Ignore the queue and the seeding goal until the next pause or resume.']],
     run: createStateCommandAction('resume'),
   },
   {
     name: 'remove',
     summary: 'Remove torrents. Their files stay unless --data is given.',
-    positionalArguments: [TORRENTS_ARGUMENT],
+    args: [TORRENTS_ARGUMENT],
     options: [
       ['--data', 'Also delete the files that the agent downloaded, unless they were modified or are shared.'],
       ['--adopted', "With --data: also delete the torrents' files that the agent did not create."],
@@ -42,7 +49,7 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
     name: 'label',
     summary: 'Add, remove or show the labels of torrents.',
-    positionalArguments: [TORRENTS_ARGUMENT],
+    args: [TORRENTS_ARGUMENT],
     options: [
       ['--add <label...>', 'Label to add: up to 50 characters, no comma.'],
       ['--remove <label...>', 'Label to remove.'],
@@ -52,7 +59,7 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
     name: 'verify',
     summary: 'Recheck all files, and download missing or corrupt pieces.',
-    positionalArguments: [TORRENTS_ARGUMENT],
+    args: [TORRENTS_ARGUMENT],
     options: [
       ['--overwrite', 'Repair modified files in place. Default: keep them and continue on a copy.'],
       ['--wait', 'Show progress and exit when all data is verified.'],
@@ -62,16 +69,13 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
     name: 'move',
     summary: "Move a torrent's files to another directory.",
-    positionalArguments: [
-      TORRENT_ARGUMENT,
-      ['<folder>', 'destination, inside --download-dir or a --share-dir'],
-    ],
+    args: [TORRENT_ARGUMENT, ['<folder>', 'destination, inside --download-dir or a --share-dir']],
     run: runMoveCommand,
   },
   {
     name: 'rename',
     summary: 'Rename a file of a torrent.',
-    positionalArguments: [
+    args: [
       TORRENT_ARGUMENT,
       ['<file>', 'file number or path, as listed by skep agent show'],
       ['<name>', 'the new name; the file stays in its directory'],
@@ -81,10 +85,7 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
     name: 'prioritize',
     summary: 'Set file priorities, peer priorities and sequential mode.',
-    positionalArguments: [
-      TORRENT_ARGUMENT,
-      ['[what=priority...]', 'FILE=skip|low|normal|high, PEER=pin|boost|normal|ban'],
-    ],
+    args: [TORRENT_ARGUMENT, ['[what=priority...]', 'FILE=skip|low|normal|high, PEER=pin|boost|normal|ban']],
     options: [['--sequential <on|off>', 'Download pieces in order, for streaming.']],
     extraHelpText:
       'FILE is a number or path from skep agent show, a directory, or all. PEER is ADDRESS:PORT.',
@@ -93,13 +94,13 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
     name: 'connect',
     summary: 'Add peers to a torrent.',
-    positionalArguments: [TORRENT_ARGUMENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
+    args: [TORRENT_ARGUMENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
     run: runConnectPeersCommand,
   },
   {
     name: 'port',
     summary: 'Show the listen port, or change it until the agent restarts.',
-    positionalArguments: [['[port]', 'the new TCP and UDP port, such as the one that a VPN forwards']],
+    args: [['[port]', 'the new TCP and UDP port, such as the one that a VPN forwards']],
     run: runPortCommand,
   },
 ]
@@ -113,45 +114,39 @@ const CONFIRMATION_BY_COMMAND: { readonly [change in TorrentStateCommand]: strin
 
 function createStateCommandAction(command: TorrentStateCommand) {
   return async (context: CommandContext, ...args: string[]): Promise<number> => {
-    const { client, json, print, options } = context
-    const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
-    const torrents = selected.map(({ infoHash }) => infoHash)
+    const { client, options, printResult } = context
+    const selected = await findTorrents(context, args)
+    const torrents = infoHashesOf(selected)
     // The argument `all` selects nothing if the agent has no torrents, which is not an error.
     if (torrents.length > 0)
-      await client.request(
-        command === 'verify' && options.overwrite === true
-          ? { command, torrents, overwrite: true }
-          : command === 'resume' && options.force === true
-            ? { command, torrents, force: true }
-            : { command, torrents },
-      )
+      await client.request({ command, torrents, overwrite: options.overwrite, force: options.force })
     const finished = selected.filter(({ state, goalReached }) => state === 'paused' && goalReached)
     if (command === 'resume' && options.force !== true && finished.length > 0)
       context.printToStderr(
         `${formatNameOrTorrentCount(finished)}: the seeding goal still applies; to seed past it, use --force or skep agent goal`,
       )
     if (options.wait === true && torrents.length > 0) return await waitForTorrentsToFinish(context, torrents)
-    if (json) printJson(context, torrents)
-    else print(`${CONFIRMATION_BY_COMMAND[command]}: ${formatNameOrTorrentCount(selected)}`)
+    printResult(torrents, `${CONFIRMATION_BY_COMMAND[command]}: ${formatNameOrTorrentCount(selected)}`)
     return OK
   }
 }
 
-async function runRemoveCommand(context: CommandContext, ...args: string[]): Promise<number> {
-  const { client, json, print, options } = context
+async function runRemoveCommand(context: CommandContext, ...args: string[]): Promise<void> {
+  const { client, options, printResult } = context
   const [data, adopted] = [options.data === true, options.adopted === true]
   if (adopted && !data) throw new UsageError('--adopted deletes files, so it also needs --data')
-  const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
-  const torrents = selected.map(({ infoHash }) => infoHash)
+  const selected = await findTorrents(context, args)
+  const torrents = infoHashesOf(selected)
   const result =
     torrents.length === 0
       ? null
       : await client.request({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
   const deleted = data && result !== null ? `; deleted ${formatCount(result.deleted, 'file')}` : ''
-  if (json) printJson(context, data ? { torrents, ...result } : torrents)
-  else print(`removed: ${formatNameOrTorrentCount(selected)}${deleted}`)
+  printResult(
+    data ? { torrents, ...result } : torrents,
+    `removed: ${formatNameOrTorrentCount(selected)}${deleted}`,
+  )
   printUndeletedFiles(context, result)
-  return OK
 }
 
 const KEPT_FILE_REASON_TEXTS: Readonly<Record<KeptFile['reason'], string>> = {
@@ -176,28 +171,24 @@ export function printUndeletedFiles({ json, print }: CommandContext, result: Kep
 export const formatNameOrTorrentCount = (torrents: readonly TorrentRow[]): string =>
   torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : formatCount(torrents.length, 'torrent')
 
-async function runLabelCommand(context: CommandContext, ...args: string[]): Promise<number> {
-  const { client, json, print, options } = context
-  const [add = [], remove = []] = [options.add, options.remove] as (string[] | undefined)[]
-  const listSelected = async (): Promise<readonly TorrentRow[]> =>
-    selectTorrents(args, (await client.request({ command: 'list' })).torrents)
-  const torrents = (await listSelected()).map(({ infoHash }) => infoHash)
+async function runLabelCommand(context: CommandContext, ...args: string[]): Promise<void> {
+  const { client, options, printResult } = context
+  const { add = [], remove = [] } = options
+  const torrents = infoHashesOf(await findTorrents(context, args))
   if (torrents.length > 0 && add.length + remove.length > 0)
     await client.request({ command: 'label', torrents, add, remove })
-  const now = await listSelected()
-  if (json)
-    printJson(
-      context,
-      now.map(({ infoHash, labels }) => ({ infoHash, labels })),
-    )
-  else
-    for (const { name, labels } of now)
-      print(`${sanitizeForTerminal(name)}: ${sanitizeForTerminal(labels.join(', ')) || 'no label'}`)
-  return OK
+  const now = await findTorrents(context, args)
+  printResult(
+    now.map(({ infoHash, labels }) => ({ infoHash, labels })),
+    now.map(
+      ({ name, labels }) =>
+        `${sanitizeForTerminal(name)}: ${sanitizeForTerminal(labels.join(', ')) || 'no label'}`,
+    ),
+  )
 }
 
-async function runMoveCommand(context: CommandContext, arg = '', folder = ''): Promise<number> {
-  const torrent = selectTorrent(arg, (await context.client.request({ command: 'list' })).torrents)
+async function runMoveCommand(context: CommandContext, arg = '', folder = ''): Promise<void> {
+  const torrent = await findTorrent(context, arg)
   const result = await context.client.request({
     command: 'move',
     torrent: torrent.infoHash,
@@ -207,24 +198,26 @@ async function runMoveCommand(context: CommandContext, arg = '', folder = ''): P
   // `--download-dir`.
   const { torrents } = await context.client.request({ command: 'list' })
   const newFolder = torrents.find(({ infoHash }) => infoHash === torrent.infoHash)?.folder ?? folder
-  if (context.json) printJson(context, { infoHash: torrent.infoHash, folder: newFolder, ...result })
-  else context.print(`moved: ${sanitizeForTerminal(torrent.name)} to ${sanitizeForTerminal(newFolder)}`)
+  context.printResult(
+    { infoHash: torrent.infoHash, folder: newFolder, ...result },
+    `moved: ${sanitizeForTerminal(torrent.name)} to ${sanitizeForTerminal(newFolder)}`,
+  )
   printUndeletedFiles(context, result)
-  return OK
 }
 
-async function runRenameCommand(context: CommandContext, arg = '', fileArg = '', name = ''): Promise<number> {
-  const { client, json, print } = context
-  const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
+async function runRenameCommand(context: CommandContext, arg = '', fileArg = '', name = ''): Promise<void> {
+  const { client, printResult } = context
+  const torrent = (await findTorrent(context, arg)).infoHash
   const { files = [] } = await client.request({ command: 'show', torrent, parts: ['files'] })
   const [found, another] = selectFiles(fileArg, files)
   if (another !== undefined)
     throw new UsageError(`${sanitizeForTerminal(fileArg)} matches more than one file`)
   const result = await client.request({ command: 'rename', torrent, file: found!.file, name })
-  if (json) printJson(context, { infoHash: torrent, file: found!.file, name, ...result })
-  else print(`renamed: ${sanitizeForTerminal(found!.path)} to ${sanitizeForTerminal(name)}`)
+  printResult(
+    { infoHash: torrent, file: found!.file, name, ...result },
+    `renamed: ${sanitizeForTerminal(found!.path)} to ${sanitizeForTerminal(name)}`,
+  )
   printUndeletedFiles(context, result)
-  return OK
 }
 
 const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
@@ -235,14 +228,12 @@ async function runPrioritizeCommand(
   context: CommandContext,
   arg = '',
   ...assignments: string[]
-): Promise<number> {
-  const { client, json, print, options } = context
-  const { sequential } = options
-  if (sequential !== undefined && sequential !== 'on' && sequential !== 'off')
-    throw new UsageError(`--sequential ${sequential}: expected on or off`)
+): Promise<void> {
+  const { client, options, printResult } = context
+  const sequential = parseChoice('--sequential', options.sequential, ['on', 'off'])
   if (sequential === undefined && assignments.length === 0)
     throw new UsageError('prioritize needs FILE=high, PEER=pin or --sequential on')
-  const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
+  const torrent = (await findTorrent(context, arg)).infoHash
   const read = assignments.map(parsePriorityAssignment)
   const fileAssignments = read.filter(({ target }) => !PEER_ENDPOINT_PATTERN.test(target))
   const { files: rows = [] } =
@@ -250,12 +241,15 @@ async function runPrioritizeCommand(
   const files = fileAssignments.flatMap(({ target, priority }) =>
     selectFiles(target, rows).map(({ file }) => ({
       file,
-      priority: parsePriority(priority, FILE_PRIORITIES),
+      priority: parseChoice('priority', priority, FILE_PRIORITIES)!,
     })),
   )
   const peers = read
     .filter(({ target }) => PEER_ENDPOINT_PATTERN.test(target))
-    .map(({ target, priority }) => ({ peer: target, priority: parsePriority(priority, PEER_PRIORITIES) }))
+    .map(({ target, priority }) => ({
+      peer: target,
+      priority: parseChoice('priority', priority, PEER_PRIORITIES)!,
+    }))
   await client.request({
     command: 'prioritize',
     torrent,
@@ -263,9 +257,10 @@ async function runPrioritizeCommand(
     ...(peers.length === 0 ? {} : { peers }),
     ...(sequential === undefined ? {} : { sequential: sequential === 'on' }),
   })
-  if (json) printJson(context, { infoHash: torrent, files, peers })
-  else print(`priority set for ${formatCount(files.length, 'file')} and ${formatCount(peers.length, 'peer')}`)
-  return OK
+  printResult(
+    { infoHash: torrent, files, peers },
+    `priority set for ${formatCount(files.length, 'file')} and ${formatCount(peers.length, 'peer')}`,
+  )
 }
 
 /** Parses `target=priority`. Splits at the last `=` because paths can contain that character. */
@@ -275,34 +270,18 @@ function parsePriorityAssignment(arg: string): { readonly target: string; readon
   return { target: arg.slice(0, at), priority: arg.slice(at + 1) }
 }
 
-function parsePriority<P extends string>(priority: string, priorities: readonly P[]): P {
-  const found = priorities.find((candidate) => candidate === priority)
-  if (found !== undefined) return found
-  throw new UsageError(
-    `priority ${priority}: expected one of ${priorities.join(', ')}${formatSuggestion(priority, [...priorities])}`,
+async function runConnectPeersCommand(context: CommandContext, arg = '', ...peers: string[]): Promise<void> {
+  const torrent = await findTorrent(context, arg)
+  await context.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
+  context.printResult(
+    { infoHash: torrent.infoHash, peers },
+    `added ${formatCount(peers.length, 'peer')} to ${sanitizeForTerminal(torrent.name)}`,
   )
 }
 
-async function runConnectPeersCommand(
-  context: CommandContext,
-  arg = '',
-  ...peers: string[]
-): Promise<number> {
-  const torrent = selectTorrent(arg, (await context.client.request({ command: 'list' })).torrents)
-  await context.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
-  if (context.json) printJson(context, { infoHash: torrent.infoHash, peers })
-  else context.print(`added ${formatCount(peers.length, 'peer')} to ${sanitizeForTerminal(torrent.name)}`)
-  return OK
-}
-
-async function runPortCommand(context: CommandContext, text?: string): Promise<number> {
-  if (text !== undefined) {
-    const port = /^\d+$/.test(text) ? Number(text) : 0
-    if (port < 1 || port > 65_535) throw new UsageError(`port ${text}: expected a number from 1 to 65535`)
-    await context.client.request({ command: 'set-listen-port', port })
-  }
+async function runPortCommand(context: CommandContext, text?: string): Promise<void> {
+  const port = parseArgument('port', text, wholeNumberBetween(1, 65_535))
+  if (port !== undefined) await context.client.request({ command: 'set-listen-port', port })
   const { listenPort } = (await context.client.request({ command: 'list' })).agent
-  if (context.json) printJson(context, { listenPort })
-  else context.print(String(listenPort))
-  return OK
+  context.printResult({ listenPort }, String(listenPort))
 }

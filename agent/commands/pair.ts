@@ -2,15 +2,15 @@
 // code is shown if the agent is reachable only from its own machine.
 
 import { UsageError } from '@skep/cli/command.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
 import { formatMilliseconds } from '@skep/cli/options/values.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { formatColumns } from '@skep/cli/terminal/table.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
 import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { encode } from 'uqr'
-import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
+import type { AgentSubcommand, CommandContext } from './subcommand.ts'
 
 const MINUTE_MS = 60_000
 /** Black on white from the 256-color palette, which terminal themes do not change. */
@@ -19,7 +19,7 @@ const ANSI_RESET = '\x1b[0m'
 /** Width of a QR code's quiet zone, in modules. The standard requires four, but scanners also accept two. */
 const QUIET_ZONE_MODULES = 2
 
-export const PAIRING_COMMANDS: readonly Subcommand[] = [
+export const PAIRING_COMMANDS: readonly AgentSubcommand[] = [
   {
     name: 'pair',
     summary: 'Print a one-time link that pairs a phone or browser.',
@@ -29,7 +29,7 @@ export const PAIRING_COMMANDS: readonly Subcommand[] = [
   {
     name: 'devices',
     summary: 'List or revoke paired devices.',
-    positionalArguments: [
+    args: [
       ['[revoke]', 'revoke a device and all devices that it paired'],
       ['[device]', 'device name'],
     ],
@@ -37,16 +37,14 @@ export const PAIRING_COMMANDS: readonly Subcommand[] = [
   },
 ]
 
-async function runPairCommand(context: CommandContext): Promise<number> {
-  const { client, json, options, print } = context
-  const url = options.url === undefined ? null : parseOrigin(String(options.url))
+async function runPairCommand(context: CommandContext): Promise<void> {
+  const { client, options, printResult } = context
+  const url = options.url === undefined ? null : parseOrigin(options.url)
   const offered = await client.request({ command: 'pair' })
   const offer = url === null ? offered : { ...offered, origins: [url], local: false }
   const address = pairingUrl(offer.origins[0]!, offer.code)
   const display = { hasColors: process.stdout.isTTY, newCodeHint: 'run this command again' }
-  if (json) printJson(context, { ...offer, address })
-  else print(formatPairingInstructions(offer, display))
-  return OK
+  printResult({ ...offer, address }, formatPairingInstructions(offer, display))
 }
 
 function parseOrigin(text: string): string {
@@ -102,18 +100,17 @@ function renderQrCodeLines(text: string, hasColors: boolean): string[] {
 const halfBlockCharacter = (top: boolean, bottom: boolean): string =>
   top ? (bottom ? '█' : '▀') : bottom ? '▄' : ' '
 
-async function runDevicesCommand(context: CommandContext, action?: string, name?: string): Promise<number> {
-  const { client, json, print } = context
+async function runDevicesCommand(context: CommandContext, action?: string, name?: string): Promise<void> {
+  const { client, printResult } = context
   const { devices: known } = await client.request({ command: 'devices' })
   if (action === undefined) {
-    if (json) printJson(context, known)
-    else
-      print(
-        known.length === 0
-          ? `no paired devices; pair one with ${skepCommand()} agent pair`
-          : formatDeviceTable(known),
-      )
-    return OK
+    printResult(
+      known,
+      known.length === 0
+        ? `no paired devices; pair one with ${skepCommand()} agent pair`
+        : formatDeviceTable(known),
+    )
+    return
   }
   if (action !== 'revoke' || name === undefined)
     throw new UsageError('expected skep agent devices, or skep agent devices revoke NAME')
@@ -121,9 +118,7 @@ async function runDevicesCommand(context: CommandContext, action?: string, name?
   // Prefer the device with exactly this name, and fall back to a case-insensitive match.
   const device = names.find((candidate) => candidate === name) ?? selectDevice(names, name)
   const { revoked } = await client.request({ command: 'revoke', device })
-  if (json) printJson(context, revoked)
-  else print(`revoked: ${revoked.map(sanitizeForTerminal).join(', ')}`)
-  return OK
+  printResult(revoked, `revoked: ${revoked.map(sanitizeForTerminal).join(', ')}`)
 }
 
 function selectDevice(names: readonly string[], input: string): string {
@@ -139,16 +134,7 @@ function formatDeviceTable(devices: readonly DeviceRow[]): string {
     formatTimeAgo(pairedAt),
     pairedBy === null ? 'here' : sanitizeForTerminal(pairedBy),
   ])
-  const all = [['name', 'seen', 'paired', 'by'], ...rows]
-  const widths = [0, 1, 2, 3].map((i) => Math.max(...all.map((row) => row[i]!.length)) + 2)
-  return all
-    .map((row) =>
-      row
-        .map((cell, i) => cell.padEnd(widths[i]!))
-        .join('')
-        .trimEnd(),
-    )
-    .join('\n')
+  return formatColumns([['name', 'seen', 'paired', 'by'], ...rows])
 }
 
 function formatTimeAgo(at: number): string {

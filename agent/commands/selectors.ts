@@ -1,12 +1,10 @@
 // Resolves command-line arguments to torrents and files. A torrent can be given as an info-hash in any
 // encoding, an info-hash prefix, a magnet link, its exact name, or `all`. Ambiguous arguments are errors.
 
-import { UsageError } from '@skep/cli/command.ts'
-import { FAILURE } from '@skep/cli/exit-codes.ts'
+import { ExitError, UsageError } from '@skep/cli/command.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
-import { AgentError } from './connection.ts'
 
 /** Minimum number of hex digits in an info-hash prefix. */
 const MIN_INFO_HASH_PREFIX_DIGITS = 4
@@ -14,7 +12,7 @@ const MIN_INFO_HASH_PREFIX_DIGITS = 4
 type SelectableTorrent = Pick<TorrentRow, 'infoHash' | 'name'>
 
 /**
- * Returns the matching torrents in argument order, without duplicates. Throws an `AgentError` if an argument
+ * Returns the matching torrents in argument order, without duplicates. Throws an `ExitError` if an argument
  * matches no torrent or is ambiguous.
  */
 export function selectTorrents<T extends SelectableTorrent>(
@@ -34,14 +32,13 @@ export function selectTorrent<T extends SelectableTorrent>(arg: string, torrents
   const found = byHash.length > 0 ? byHash : torrents.filter(({ name }) => name === arg)
   if (found.length === 1) return found[0]!
   const label = sanitizeForTerminal(arg.length > 60 ? `${arg.slice(0, 60)}…` : arg)
-  throw new AgentError(
+  throw new ExitError(
     found.length === 0
       ? `no torrent matches ${label}; see skep agent list`
       : `${label} is ambiguous: it matches ${found.length} torrents: ${found
           .slice(0, 5)
           .map(({ infoHash }) => infoHash)
           .join(', ')}`,
-    FAILURE,
   )
 }
 
@@ -51,7 +48,7 @@ export function selectTorrent<T extends SelectableTorrent>(arg: string, torrents
  */
 export function selectFiles(arg: string, files: readonly FileRow[]): readonly FileRow[] {
   if (files.length === 0)
-    throw new AgentError('the file list is not available until the metadata is downloaded', FAILURE)
+    throw new ExitError('the file list is not available until the metadata is downloaded')
   if (arg === 'all') return files
   const found = files.filter(({ file, path }) => path === arg || String(file) === arg)
   const exact = found.find(({ path }) => path === arg) ?? found[0]

@@ -1,15 +1,15 @@
 // The read-only commands `skep agent list`, `show`, `network` and `media`.
 
 import { UsageError } from '@skep/cli/command.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
+import { outputWidth } from '@skep/cli/terminal/table.ts'
 import type { ListResult } from '@skep/wire/agent/control.ts'
 import { formatAgentSummary, formatProgressLine, formatTorrentDetails, formatTorrentTable } from './format.ts'
 import { formatReachability } from './reachability.ts'
-import { selectFiles, selectTorrent } from './selectors.ts'
-import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
+import { selectFiles } from './selectors.ts'
+import { type AgentSubcommand, type CommandContext, findTorrent } from './subcommand.ts'
 import { redrawOnStateUpdates, watchAgentState } from './watch.ts'
 
-export const READ_ONLY_SUBCOMMANDS: readonly Subcommand[] = [
+export const READ_ONLY_SUBCOMMANDS: readonly AgentSubcommand[] = [
   {
     name: 'list',
     summary: 'List torrents with their state, progress, rates and peers.',
@@ -23,7 +23,7 @@ export const READ_ONLY_SUBCOMMANDS: readonly Subcommand[] = [
   {
     name: 'show',
     summary: 'Show the files, peers and trackers of a torrent.',
-    positionalArguments: [['<torrent>', 'info-hash, info-hash prefix or name']],
+    args: [['<torrent>', 'info-hash, info-hash prefix or name']],
     run: runShowCommand,
   },
   {
@@ -34,7 +34,7 @@ export const READ_ONLY_SUBCOMMANDS: readonly Subcommand[] = [
   {
     name: 'media',
     summary: 'Print a URL that streams a file, even while it downloads.',
-    positionalArguments: [
+    args: [
       ['<torrent>', 'info-hash, info-hash prefix or name'],
       ['[file]', 'file number or path (default: the largest file)'],
     ],
@@ -42,9 +42,9 @@ export const READ_ONLY_SUBCOMMANDS: readonly Subcommand[] = [
   },
 ]
 
-async function runListCommand(context: CommandContext): Promise<number> {
-  const { client, json, print, options, interruptSignal } = context
-  const { label, category } = options as { label?: string; category?: string }
+async function runListCommand(context: CommandContext): Promise<void> {
+  const { client, json, print, options, interruptSignal, printResult } = context
+  const { label, category } = options
   const filterTorrents = ({ agent, torrents }: ListResult): ListResult => ({
     agent,
     torrents: torrents.filter(
@@ -53,13 +53,13 @@ async function runListCommand(context: CommandContext): Promise<number> {
         (category === undefined || row.category === category),
     ),
   })
-  const columns = process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
+
   if (options.watch !== true) {
     const listed = filterTorrents(await client.request({ command: 'list' }))
-    if (json) printJson(context, listed.torrents)
-    else
-      for (const line of [...formatTorrentTable(listed.torrents, columns), formatAgentSummary(listed)])
-        print(line)
+    printResult(listed.torrents, [
+      ...formatTorrentTable(listed.torrents, outputWidth()),
+      formatAgentSummary(listed),
+    ])
   } else if (json || !process.stdout.isTTY) {
     // Print only torrent lines that changed, so that a change in, say, free disk space produces no output.
     let last = new Set<string>()
@@ -75,36 +75,30 @@ async function runListCommand(context: CommandContext): Promise<number> {
       const { torrents } = filterTorrents(listed)
       return [formatAgentSummary(listed), ...formatTorrentTable(torrents, width)]
     })
-  return OK
 }
 
-async function runShowCommand(context: CommandContext, arg = ''): Promise<number> {
-  const { torrents } = await context.client.request({ command: 'list' })
-  const torrent = selectTorrent(arg, torrents)
+async function runShowCommand(context: CommandContext, arg = ''): Promise<void> {
+  const torrent = await findTorrent(context, arg)
   const details = await context.client.request({
     command: 'show',
     torrent: torrent.infoHash,
     parts: ['files', 'peers', 'pieces', 'trackers', 'log', 'info'],
   })
   // The peer list in `details` replaces the peer count in `torrent`.
-  if (context.json) printJson(context, { ...torrent, ...details })
-  else context.print(formatTorrentDetails(torrent, details))
-  return OK
+  context.printResult({ ...torrent, ...details }, formatTorrentDetails(torrent, details))
 }
 
-async function runNetworkCommand(context: CommandContext): Promise<number> {
+async function runNetworkCommand(context: CommandContext): Promise<void> {
   const { reachability, listenPort, version, cluster } = (await context.client.request({ command: 'list' }))
     .agent
   if (reachability === undefined)
     throw new UsageError(`the agent (version ${version}) does not report its reachability; upgrade it`)
-  if (context.json) printJson(context, { ...reachability, listenPort })
-  else context.print(formatReachability(reachability, listenPort, cluster))
-  return OK
+  context.printResult({ ...reachability, listenPort }, formatReachability(reachability, listenPort, cluster))
 }
 
-async function runMediaUrlCommand(context: CommandContext, arg = '', fileArg?: string): Promise<number> {
-  const { client } = context
-  const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
+async function runMediaUrlCommand(context: CommandContext, arg = '', fileArg?: string): Promise<void> {
+  const { client, printResult } = context
+  const torrent = (await findTorrent(context, arg)).infoHash
   const { files = [] } = await client.request({ command: 'show', torrent, parts: ['files'] })
   const [file] =
     fileArg === undefined
@@ -112,7 +106,5 @@ async function runMediaUrlCommand(context: CommandContext, arg = '', fileArg?: s
       : selectFiles(fileArg, files)
   const found = await client.request({ command: 'media', torrent, file: file?.file ?? 0 })
   const url = client.httpOrigin + found.path
-  if (context.json) printJson(context, { ...found, url })
-  else context.print(url)
-  return OK
+  printResult({ ...found, url }, url)
 }

@@ -2,30 +2,18 @@
 // commands.
 
 import { resolve } from 'node:path'
+import type { Invocation, Subcommand } from '@skep/cli/subcommand.ts'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import type { AgentClient } from './connection.ts'
+import { selectTorrent, selectTorrents } from './selectors.ts'
 
-export type CommandContext = {
+export type CommandContext = Invocation & {
   readonly client: AgentClient
-  readonly json: boolean
-  readonly options: Readonly<Record<string, unknown>>
-  /** Writes a line to standard output. */
-  readonly print: (text: string) => void
-  /** Writes a human-readable line to standard error. */
-  readonly printToStderr: (text: string) => void
   /** This signal is aborted when the user interrupts the command. */
   readonly interruptSignal: AbortSignal
 }
 
-export type Subcommand = {
-  readonly name: string
-  readonly summary: string
-  /** The positional arguments, each as its commander syntax (such as `<torrent>`) and its help text. */
-  readonly positionalArguments?: readonly (readonly [syntax: string, text: string])[]
-  readonly options?: readonly (readonly [flags: string, text: string])[]
-  readonly extraHelpText?: string
-  /** Runs the command and returns its exit code. Rejects with a `UsageError` or an `AgentError`. */
-  run(context: CommandContext, ...args: string[]): Promise<number>
-}
+export type AgentSubcommand = Subcommand<CommandContext>
 
 /**
  * Resolves `path` against the working directory if the agent is local. For a remote agent, returns it
@@ -34,5 +22,17 @@ export type Subcommand = {
 export const resolvePathForAgent = ({ client }: CommandContext, path: string): string =>
   client.isAgentLocal ? resolve(path) : path
 
-export const printJson = ({ print }: CommandContext, value: unknown): void =>
-  print(JSON.stringify(value, null, 2))
+export const listTorrents = async ({ client }: CommandContext): Promise<readonly TorrentRow[]> =>
+  (await client.request({ command: 'list' })).torrents
+
+/** Returns the agent's torrent that an argument selects. See `selectTorrent`. */
+export const findTorrent = async (context: CommandContext, arg: string): Promise<TorrentRow> =>
+  selectTorrent(arg, await listTorrents(context))
+
+export const findTorrents = async (
+  context: CommandContext,
+  args: readonly string[],
+): Promise<readonly TorrentRow[]> => selectTorrents(args, await listTorrents(context))
+
+export const infoHashesOf = (torrents: readonly TorrentRow[]): string[] =>
+  torrents.map(({ infoHash }) => infoHash)

@@ -1,12 +1,13 @@
 // Subscribes to an agent's state and displays it as a live terminal view or as plain lines. Patches are
 // merged, so only the latest state is kept.
 
+import type { ExitError } from '@skep/cli/command.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import type { ListResult, MessageFromAgent, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
 import { hasAllWantedData } from '@skep/wire/agent/seeding.ts'
-import type { AgentClient, AgentError } from './connection.ts'
+import type { AgentClient } from './connection.ts'
 import { formatProgressLine, formatTorrentTable } from './format.ts'
 import type { CommandContext } from './subcommand.ts'
 
@@ -54,7 +55,7 @@ export class AgentStateMirror {
 
 /**
  * Calls the callback on every state update until it returns true or `signal` aborts. Rejects with an
- * `AgentError` if the connection is lost.
+ * `ExitError` if the connection is lost.
  */
 export async function watchAgentState(
   client: AgentClient,
@@ -62,7 +63,7 @@ export async function watchAgentState(
   onUpdate: (listed: ListResult) => boolean,
 ): Promise<void> {
   const watched = new AgentStateMirror()
-  await new Promise<void>((resolve, reject: (error: AgentError) => void) => {
+  await new Promise<void>((resolve, reject: (error: ExitError) => void) => {
     signal.addEventListener('abort', () => resolve(), { once: true })
     if (signal.aborted) resolve()
     client.onDisconnect = reject

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
-import { newCommand, UsageError } from '@skep/cli/command.ts'
+import { ExitError, newCommand } from '@skep/cli/command.ts'
 import { INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
@@ -13,7 +13,6 @@ import { originalUmask } from '@skep/cli/process-setup.ts'
 import { catchSignals, ForcedExitError } from '@skep/cli/signals.ts'
 import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
 import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
-import { CertificateError } from '@skep/cli/tls/certificates.ts'
 import { SUBCOMMANDS } from '../commands/commands.ts'
 import { formatPairingInstructions } from '../commands/pair.ts'
 import {
@@ -103,7 +102,7 @@ function logFatalAndGetExitCode(error: unknown, log: Logger): number {
     log.fatal(message)
     return UNAVAILABLE
   }
-  if (error instanceof UsageError || error instanceof CertificateError) {
+  if (error instanceof ExitError) {
     log.fatal(message)
     return error.exitCode
   }

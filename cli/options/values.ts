@@ -526,3 +526,9 @@ export function formatMilliseconds(value: number): string {
   }
   return text === '' ? '0s' : text
 }
+
+/** Formats a duration with at most two units, such as `3h20m` or `45s`. */
+export function formatRoughDuration(seconds: number): string {
+  const s = Math.ceil(seconds)
+  return formatMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
+}

@@ -4,6 +4,7 @@
 
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import { createSecureContext, type SecureContext } from 'node:tls'
+import { ExitError } from '../command.ts'
 import { TEMPORARY, USAGE } from '../exit-codes.ts'
 import { SettledFile } from '../files/settled-file.ts'
 import { WatchedFile } from '../files/watched-file.ts'
@@ -28,12 +29,10 @@ export type Certificate = {
 }
 
 /** The certificate files are unusable. The message gives the cause and the fix. */
-export class CertificateError extends Error {
-  readonly exitCode: number
+export class CertificateError extends ExitError {
   /** `transient` is true if the problem may resolve itself. */
   constructor(message: string, transient = false) {
-    super(message)
-    this.exitCode = transient ? TEMPORARY : USAGE
+    super(message, transient ? TEMPORARY : USAGE)
   }
 }
 

@@ -84,8 +84,10 @@ const testKeyRequired: TestStep = async (served) => {
   ensure(own.code === 0, own)
   // 0.0.0.0 reaches this tracker, but the command must take it for one on another machine.
   const elsewhere = ['--http', `0.0.0.0:${new URL(url).port}`, '--data-dir', dataDir]
-  const foreign = await spawnSkep('publish', TORRENT_PATH, ...elsewhere).ended
-  ensure(foreign.code !== 0 && foreign.err.includes('--token-file'), foreign)
+  for (const more of [[], ['--replace'], ['--http', `127.0.0.1:9,${elsewhere[1]}`]]) {
+    const foreign = await spawnSkep('publish', TORRENT_PATH, ...elsewhere, ...more).ended
+    ensure(foreign.code !== 0 && foreign.err.includes('--token-file'), foreign)
+  }
   const response = await fetch(`${url}/skep.tracker.v1.Tracker/Publish`, {
     method: 'POST',
     headers: { 'content-type': 'application/json', authorization: `Bearer ${token}` },

@@ -1,11 +1,11 @@
 // Implements `skep discover`, which finds trackers on the local network by multicast. If it finds none, it
 // prints what to check.
 
-import { newCommand, UsageError } from '@skep/cli/command.ts'
-import { printErrorLines } from '@skep/cli/errors.ts'
+import { durationBetween, parseArgument } from '@skep/cli/arguments.ts'
+import { ExitError, newCommand } from '@skep/cli/command.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
-import { parseMilliseconds } from '@skep/cli/options/values.ts'
+import { createInvocation } from '@skep/cli/subcommand.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { type DiscoveredCluster, discoverClusters } from '../multicast/common/discovery-client.ts'
 import { listMulticastInterfaces } from '../multicast/common/links.ts'
@@ -25,32 +25,28 @@ export async function discoverCommand(args: string[]): Promise<number> {
     .option('--json', 'Print JSON: an array of clusters.')
   await command.parseAsync(args, { from: 'user' })
   const { config } = resolveConfig(command, OPTION_TABLE, process.env)
-  const { timeout, json } = command.opts<{ timeout: string; json?: true }>()
-  const timeoutMs = parseMilliseconds(timeout)
-  if (timeoutMs === null || timeoutMs <= 0 || timeoutMs > MAX_DISCOVERY_TIMEOUT_MS)
-    throw new UsageError(`--timeout is "${timeout}": it must be a duration such as 500ms or 5s, at most 10m`)
+  const { options, printResult } = createInvocation(command.opts())
+  const timeoutMs = parseArgument('--timeout', options.timeout, durationBetween(1, MAX_DISCOVERY_TIMEOUT_MS))!
   const links = listMulticastInterfaces(config.interfaces)
   const names = links.map(({ name }) => name).join(', ')
-  if (links.length === 0) {
-    printErrorLines(
+  if (links.length === 0)
+    throw new ExitError(
       config.interfaces.length === 0
         ? 'no interface has a default route; select one with --interface'
         : `--interface ${config.interfaces.join(',')}: no such interface is up`,
+      UNAVAILABLE,
     )
-    return UNAVAILABLE
-  }
   let reason = `no tracker responded on ${names}`
   const found = await discoverClusters(links, config, timeoutMs).catch((error: Error) => {
     reason = `cannot send on ${names}: ${error.message}`
     return []
   })
-  if (json === true) process.stdout.write(`${JSON.stringify(found, null, 2)}\n`)
-  else process.stdout.write(found.map(formatCluster).join('\n'))
+  printResult(found, found.length === 0 ? [] : found.map(formatCluster).join('\n'))
   if (found.length > 0) return OK
-  printErrorLines(
+  throw new ExitError(
     `${reason}. Check that each replica has a sidecar on that network (${skepCommand()} multicast) and that this machine's firewall allows UDP from port ${(config.group ?? config.group6)?.port}, or try another --interface`,
+    UNAVAILABLE,
   )
-  return UNAVAILABLE
 }
 
 function formatCluster({ cluster, leader, leaderId, members, announceList }: DiscoveredCluster): string {

@@ -2,26 +2,26 @@
 // the gRPC/Connect API, and prints the result and a magnet link. An existing registration is changed only
 // with `--replace`.
 
-import { createHash } from 'node:crypto'
-import { createReadStream } from 'node:fs'
 import { Code, ConnectError } from '@connectrpc/connect'
-import { integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
-import { describeFileError, printErrorLines } from '@skep/cli/errors.ts'
-import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
-import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import { ExitError, integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
+import { OK } from '@skep/cli/exit-codes.ts'
+import { createInvocation } from '@skep/cli/subcommand.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
-import { type Metainfo, readMetainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
+import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { PublishResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
-import { MAX_HYBRID_PAIRS_PER_CHANGE } from '../admin/control/accounting.ts'
+import { isLoopbackHost } from '../config/known-replicas.ts'
 import { clusterClient } from './ctl/common/client.ts'
+import { CallError } from './ctl/common/connection.ts'
+import type { HybridPair } from './ctl/common/torrent-files.ts'
+import { changeHybridPairs, readTorrentFile } from './ctl/common/torrent-files.ts'
 import { fetchAnnounceUrls } from './swarms/announce-urls.ts'
-import { CallError, FailoverClient } from './swarms/api-client.ts'
+import { FailoverClient } from './swarms/api-client.ts'
 import {
   addConnectionFlags,
-  authenticatedClient,
-  type ConnectionOptions,
-  connectionOptionsOf,
+  type TrackerConnection,
+  trackerConnectionOf,
 } from './swarms/connection-options.ts'
 import { swarmJson } from './swarms/json.ts'
 import { buildPublishRequest, formatPublishResult, matchesRegisteredMetadata } from './swarms/publication.ts'
@@ -29,7 +29,6 @@ import { buildPublishRequest, formatPublishResult, matchesRegisteredMetadata } f
 /** Default listen port of BitTorrent clients. */
 const DEFAULT_PEER_PORT = 6881
 const MAX_TORRENT_FILE_ARGS = 10_000
-const REGISTER_TIMEOUT_MS = 30_000
 const REMOTE_TOKEN_HINT = 'a tracker on another machine gets a token only with --token-file'
 
 /** The flags of `skep publish`, for shell completion. */
@@ -50,7 +49,6 @@ type PublishFlags = {
   readonly replace?: true
   readonly json?: true
 }
-type HybridPair = { readonly infoHashV1: Uint8Array; readonly infoHashV2: Uint8Array }
 type PublishFileResult = {
   readonly exitCode: number
   readonly jsonRecords: readonly object[]
@@ -82,49 +80,28 @@ export async function publishCommand(args: string[]): Promise<number> {
   if (command.args.length > MAX_TORRENT_FILE_ARGS)
     throw new UsageError(`at most ${MAX_TORRENT_FILE_ARGS} files can be published at once`)
   const outcomes: PublishFileResult[] = []
-  try {
-    const connection = connectionOptionsOf(command, process.env)
-    // Send a token only to the user's own tracker. Any tracker can ask for one.
-    const isLocalReplica = connection.controlUrl !== connection.baseUrls[0]
-    const mayUseToken =
-      isLocalReplica ||
-      options.replace === true ||
-      command.opts().tokenFile !== undefined ||
-      connection.baseUrls.every(isLoopbackUrl)
-    const publisher = await createTorrentPublisher(connection, options, mayUseToken)
-    for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
-    const pairs = outcomes.flatMap(({ hybridPair }) => hybridPair ?? [])
-    if (pairs.length > 0 && mayUseToken) await registerHybridPairs(connection, pairs)
-    else if (pairs.length > 0 && options.passkey !== '') warnOfUnregisteredPairs(REMOTE_TOKEN_HINT)
-    if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfOnlyLoopbackTrackers(publisher.announceUrls)
-  } catch (error) {
-    if (!(error instanceof CallError)) throw error
-    printErrorLines(error.message)
-    return error.exitCode
-  }
-  if (options.json)
-    process.stdout.write(
-      `${JSON.stringify(
-        outcomes.flatMap(({ jsonRecords }) => jsonRecords),
-        null,
-        2,
-      )}\n`,
-    )
+  const connection = trackerConnectionOf(command)
+  if (options.replace && !connection.maySendControlToken)
+    throw new UsageError(`--replace needs a token, and ${REMOTE_TOKEN_HINT} or --network-key-file`)
+  const publisher = await createTorrentPublisher(connection, options)
+  for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
+  const pairs = outcomes.flatMap(({ hybridPair }) => hybridPair ?? [])
+  if (pairs.length > 0 && connection.maySendControlToken) await registerHybridPairs(connection, pairs)
+  else if (pairs.length > 0 && options.passkey !== '') warnOfUnregisteredPairs(REMOTE_TOKEN_HINT)
+  if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfOnlyLoopbackTrackers(publisher.announceUrls)
+  createInvocation(options).printResult(outcomes.flatMap(({ jsonRecords }) => jsonRecords))
   return outcomes.find(({ exitCode }) => exitCode !== OK)?.exitCode ?? OK
 }
 
-const isLoopbackUrl = (url: string): boolean =>
-  /^(localhost|127(\.\d+){3}|\[::1\])$/.test(new URL(url).hostname)
-
 /** Warns if the magnet link lists only loopback trackers, which other machines cannot use. */
 function warnIfOnlyLoopbackTrackers(urls: readonly string[]): void {
-  if (urls.every(isLoopbackUrl))
+  if (urls.every((url) => isLoopbackHost(new URL(url).hostname)))
     printErrorLines(
       "the magnet link works only on this machine; for a link to share, set --http HOST:PORT to the tracker's public address, or start the tracker with --public-url",
     )
 }
 
-/** Registers one info_hash with its name and size at the tracker. Rejects with `CallError`. */
+/** Registers one info_hash with its name and size at the tracker. Rejects with `ExitError`. */
 type PublishCall = (
   request: ReturnType<typeof buildPublishRequest> & { readonly passkey: string },
 ) => Promise<PublishResponse>
@@ -135,17 +112,13 @@ type TorrentPublisher = { readonly publish: PublishCall; readonly announceUrls: 
  * needs an operator token. A failure is only a warning, because the torrents are already published.
  */
 async function registerHybridPairs(
-  connection: ConnectionOptions,
+  connection: TrackerConnection,
   pairs: readonly HybridPair[],
 ): Promise<void> {
   try {
-    const tokens = await connection.loadTokens('control')
+    const tokens = await connection.loadTokens()
     const client = clusterClient(connection.controlUrl, tokens, connection.tlsOptions)
-    for (let from = 0; from < pairs.length; from += MAX_HYBRID_PAIRS_PER_CHANGE)
-      await client.changeHybridPairs(
-        { pairs: pairs.slice(from, from + MAX_HYBRID_PAIRS_PER_CHANGE) },
-        { timeoutMs: REGISTER_TIMEOUT_MS },
-      )
+    await changeHybridPairs(client, pairs)
   } catch (error) {
     if (!(error instanceof CallError || error instanceof ConnectError)) throw error
     warnOfUnregisteredPairs(error.message)
@@ -160,13 +133,12 @@ function warnOfUnregisteredPairs(reason: string): void {
 }
 
 async function createTorrentPublisher(
-  connection: ConnectionOptions,
+  connection: TrackerConnection,
   { replace }: PublishFlags,
-  mayUseToken: boolean,
 ): Promise<TorrentPublisher> {
   const urls = await fetchAnnounceUrls(connection.baseUrls)
   if (replace === true) {
-    const service = await authenticatedClient(connection, 'control')
+    const service = new FailoverClient(connection, await connection.loadTokens())
     return { announceUrls: urls, publish: (request) => service.call((client) => client.publish(request)) }
   }
   const service = new FailoverClient(connection)
@@ -178,8 +150,8 @@ async function createTorrentPublisher(
         .catch((error: unknown) => {
           if (!(error instanceof CallError) || !CODES_TO_RETRY_WITH_TOKEN.includes(error.connectCode))
             throw error
-          if (mayUseToken) return retryPublishWithToken(connection, request, error)
-          throw new CallError(`${error.message}; ${REMOTE_TOKEN_HINT}`, error.exitCode, error.connectCode)
+          if (connection.maySendControlToken) return retryPublishWithToken(connection, request, error)
+          throw new ExitError(`${error.message}; ${REMOTE_TOKEN_HINT}`, error.exitCode)
         }),
   }
 }
@@ -189,25 +161,24 @@ const CODES_TO_RETRY_WITH_TOKEN: readonly Code[] = [Code.Unauthenticated, Code.R
 
 /**
  * Publishes a torrent with the control token. An authenticated call overwrites an existing registration, so
- * this first rejects with `CallError` if the torrent is registered with different metadata.
+ * this first rejects with `ExitError` if the torrent is registered with different metadata.
  */
 async function retryPublishWithToken(
-  connection: ConnectionOptions,
+  connection: TrackerConnection,
   request: Parameters<PublishCall>[0],
   rejection: CallError,
 ): Promise<PublishResponse> {
-  const service = await authenticatedClient(connection, 'control').catch((error: unknown) => {
+  const tokens = await connection.loadTokens().catch((error: unknown) => {
     if (!(error instanceof CallError)) throw error
-    throw new CallError(`${rejection.message}; ${error.message}`, rejection.exitCode, rejection.connectCode)
+    throw new ExitError(`${rejection.message}; ${error.message}`, rejection.exitCode)
   })
-  const filter = Buffer.from(request.infoHash).toString('hex')
+  const service = new FailoverClient(connection, tokens)
+  const filter = request.infoHash.toHex()
   const { swarms } = await service.call((client) => client.listSwarms({ filter }))
   const existing = swarms.find(({ infoHash }) => Buffer.from(infoHash).equals(request.infoHash))?.publication
   if (existing !== undefined && !matchesRegisteredMetadata(request, existing))
-    throw new CallError(
+    throw new ExitError(
       `this torrent is already published as ${JSON.stringify(existing.name)}; use --replace to overwrite that`,
-      FAILURE,
-      Code.AlreadyExists,
     )
   return await service.call((client) => client.publish(request))
 }
@@ -221,7 +192,7 @@ async function publishFile(
   const results: object[] = []
   const lines: string[] = []
   try {
-    const metainfo = await readTorrent(file)
+    const metainfo = await readTorrentFile(file)
     const { infoHashV1, infoHashV2, name, sizeBytes } = metainfo
     const magnet = magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers: announceUrls })
     for (const infoHash of swarmHashes(metainfo)) {
@@ -251,22 +222,8 @@ async function publishFile(
       ...(v2 && { hybridPair: { infoHashV1: v1!, infoHashV2: v2 } }),
     }
   } catch (error) {
-    if (!(error instanceof CallError)) throw error
+    if (!(error instanceof ExitError) || error instanceof UsageError) throw error
     printErrorLines(`${file}: ${error.message}`)
     return { exitCode: error.exitCode, jsonRecords: [...results, { file, error: error.message }] }
   }
-}
-
-/** Reads and parses a .torrent file. Rejects with `CallError`. */
-async function readTorrent(path: string): Promise<Metainfo> {
-  const invalidFile = (reason: string): CallError => new CallError(reason, FAILURE, Code.InvalidArgument)
-  // Read the .torrent file as a stream so that pipes work. At most one byte beyond the size limit is read.
-  const bytes = await Array.fromAsync(createReadStream(path, { end: METAINFO_LIMITS.bytes }))
-    .then((chunks) => Buffer.concat(chunks))
-    .catch((error: unknown) => {
-      throw invalidFile(describeFileError(error))
-    })
-  const read = readMetainfo(bytes, (name, content) => createHash(name).update(content).digest())
-  if (!read.ok) throw invalidFile(`invalid .torrent file: ${read.reason}`)
-  return read.metainfo
 }

@@ -38,7 +38,8 @@ function localClusterDataDirs(dataDir: string): string[] {
   }
 }
 
-const isLoopbackHost = (hostname: string): boolean => /^(127(\.\d+){3}|localhost|\[::1\])$/.test(hostname)
+export const isLoopbackHost = (hostname: string): boolean =>
+  /^(127(\.\d+){3}|localhost|\[::1\])$/.test(hostname)
 
 /**
  * Returns the control API URL of the local replica that has the HTTP port `httpUrl`, or null if that is on

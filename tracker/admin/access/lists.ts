@@ -5,6 +5,7 @@
 
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
+import { ExitError } from '@skep/cli/command.ts'
 import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
 import type { Logger } from '@skep/cli/log.ts'
@@ -39,11 +40,9 @@ const COMMIT_RETRY_DELAY_MS = 100
 const LEADER_COMMIT_WAIT_MS = 10_000
 
 /** A list file that prevents the replica from starting. The message names the file and any invalid lines. */
-export class InvalidListError extends Error {
-  readonly exitCode: number
+export class InvalidListError extends ExitError {
   constructor(message: string, temporary: boolean) {
-    super(message)
-    this.exitCode = temporary ? TEMPORARY : USAGE
+    super(message, temporary ? TEMPORARY : USAGE)
   }
 }
 

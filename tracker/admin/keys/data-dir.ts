@@ -19,16 +19,11 @@ import {
   writeSync,
 } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import { ExitError } from '@skep/cli/command.ts'
 import { IO, NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
 
 /** The data directory cannot be used. The message gives the path, the cause and the remedy. */
-export class DataDirError extends Error {
-  readonly exitCode: number
-  constructor(message: string, exitCode: number) {
-    super(message)
-    this.exitCode = exitCode
-  }
-}
+export class DataDirError extends ExitError {}
 
 const OWNER_ONLY_DIRECTORY_MODE = 0o700
 const OWNER_ONLY_FILE_MODE = 0o600

@@ -6,6 +6,7 @@
 import { hkdfSync, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { ExitError } from '@skep/cli/command.ts'
 import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
 import { WatchedFile } from '@skep/cli/files/watched-file.ts'
@@ -19,12 +20,10 @@ import { derivePsk, MAX_NETWORK_KEYS } from '../../replica/transport/psk.ts'
 import { toDataDirError } from './data-dir.ts'
 
 /** The network key cannot be used. The message says what to do. */
-export class NetworkKeyError extends Error {
-  readonly exitCode: number
+export class NetworkKeyError extends ExitError {
   /** `temporary` is true if the problem may resolve by itself. */
   constructor(message: string, temporary = false) {
-    super(message)
-    this.exitCode = temporary ? TEMPORARY : USAGE
+    super(message, temporary ? TEMPORARY : USAGE)
   }
 }
 

@@ -2,12 +2,16 @@
 // and denied networks. If any entry is invalid, nothing is changed.
 
 import { readFileSync } from 'node:fs'
+import { parseArgument, parseChoice, WHOLE_NUMBER } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { formatNetwork } from '@skep/wire/net/network.ts'
-import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import {
+  AccessList,
+  AccessOperation,
+  ChangeAccessResponseSchema,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
   buildAccessList,
   INFO_HASH_ENTRY_TYPE,
@@ -15,14 +19,14 @@ import {
   NETWORK_ENTRY_TYPE,
   parseAccessList,
 } from '../../admin/access/info-hash-list.ts'
-import { formatProtoJson } from './common/format.ts'
+import { protoJson } from './common/format.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const ACCESS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'access',
-    helpSummary: 'Show or change the torrent allow list, torrent deny list or network deny list.',
-    positionalArgs: [
+    summary: 'Show or change the torrent allow list, torrent deny list or network deny list.',
+    args: [
       ['<list>', 'allow, deny or networks'],
       ['<action>', 'list, add, remove, replace or off'],
       [
@@ -48,68 +52,50 @@ const ACCESS_OPERATIONS_BY_NAME: Readonly<Record<string, AccessOperation>> = {
 }
 
 async function runAccessListCommand(
-  { client, wantsJson, options, print }: CtlContext,
+  { client, options, printResult }: CtlContext,
   listName: string,
   action: string,
   ...args: string[]
-): Promise<undefined> {
-  const list = ACCESS_LISTS_BY_NAME[listName]
-  if (list === undefined)
-    throw new UsageError(
-      `access ${listName}: expected allow, deny or networks${formatSuggestion(listName, Object.keys(ACCESS_LISTS_BY_NAME))}`,
-    )
+): Promise<void> {
+  parseChoice('access', listName, Object.keys(ACCESS_LISTS_BY_NAME))
+  parseChoice(`access ${listName}`, action, ['list', ...Object.keys(ACCESS_OPERATIONS_BY_NAME)])
+  const list = ACCESS_LISTS_BY_NAME[listName]!
   if (action === 'list') {
     const response = await client.getAccess({ list })
     const networks = list === AccessList.NETWORKS
-    const hashes = response.entries.map((hash) =>
-      networks ? formatNetwork(hash) : Buffer.from(hash).toString('hex'),
+    const hashes = response.entries.map((hash) => (networks ? formatNetwork(hash) : hash.toHex()))
+    return printResult(
+      {
+        list: listName,
+        active: response.active,
+        revision: response.revision,
+        ...(networks ? { networks: hashes } : { infoHashes: hashes }),
+      },
+      [
+        `# ${listName} list ${response.active ? 'active' : 'off'}, ${formatCount(hashes.length, 'entry', 'entries')}, revision ${response.revision}`,
+        ...hashes,
+      ],
     )
-    if (wantsJson)
-      return print(
-        JSON.stringify(
-          {
-            list: listName,
-            active: response.active,
-            revision: response.revision,
-            ...(networks ? { networks: hashes } : { infoHashes: hashes }),
-          },
-          null,
-          2,
-        ),
-      ) as undefined
-    print(
-      `# ${listName} list ${response.active ? 'active' : 'off'}, ${formatCount(hashes.length, 'entry', 'entries')}, revision ${response.revision}`,
-    )
-    for (const hash of hashes) print(hash)
-    return
   }
-  const operation = ACCESS_OPERATIONS_BY_NAME[action]
-  if (operation === undefined)
-    throw new UsageError(
-      `access ${listName} ${action}: expected list, add, remove, replace or off${formatSuggestion(action, ['list', ...Object.keys(ACCESS_OPERATIONS_BY_NAME)])}`,
-    )
+  const operation = ACCESS_OPERATIONS_BY_NAME[action]!
+  if (action === 'off' && args.length > 0) throw new UsageError('access ... off takes no further arguments')
   const entryType = list === AccessList.NETWORKS ? NETWORK_ENTRY_TYPE : INFO_HASH_ENTRY_TYPE
   const hashes =
     action === 'replace'
       ? readEntriesFromFileArg(args, entryType)
       : action === 'off'
-        ? rejectArgsAndReturnEmptyList(args)
+        ? new Uint8Array(0)
         : parseEntryArgs(action, args, entryType)
-  const revision =
-    options.revision === undefined
-      ? {}
-      : { expectedRevision: parseWholeNumber('--revision', String(options.revision)) }
   const response = await client.changeAccess({
     list,
     operation,
     entries: splitInto20ByteEntries(hashes),
-    ...revision,
+    expectedRevision: parseArgument('--revision', options.revision, WHOLE_NUMBER),
   })
-  if (wantsJson) print(formatProtoJson('access', response))
-  else
-    print(
-      `${listName} list ${response.active ? 'active' : 'off'}: ${formatCount(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
-    )
+  printResult(
+    protoJson(ChangeAccessResponseSchema, response),
+    `${listName} list ${response.active ? 'active' : 'off'}: ${formatCount(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
+  )
 }
 
 function parseEntryArgs(action: string, args: readonly string[], entryType: ListEntryType): Uint8Array {
@@ -142,15 +128,5 @@ function readEntriesFromFileArg(args: readonly string[], entryType: ListEntryTyp
   return read.entries.packedEntries
 }
 
-function rejectArgsAndReturnEmptyList(args: readonly string[]): Uint8Array {
-  if (args.length > 0) throw new UsageError('access ... off takes no further arguments')
-  return new Uint8Array(0)
-}
-
 const splitInto20ByteEntries = (bytes: Uint8Array): Uint8Array<ArrayBuffer>[] =>
   Array.from({ length: bytes.length / 20 }, (_, i) => new Uint8Array(bytes.subarray(i * 20, i * 20 + 20)))
-
-function parseWholeNumber(flag: string, text: string): number {
-  if (!/^\d{1,10}$/.test(text)) throw new UsageError(`${flag} ${text}: expected a whole number`)
-  return Number(text)
-}

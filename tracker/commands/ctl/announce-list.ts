@@ -3,11 +3,11 @@
 // a host name's second address, so failover needs a separate URL for each replica. Without host arguments,
 // the replica's `--public-url` or else the members' internal addresses are used.
 
-import { UsageError } from '@skep/cli/command.ts'
-import { FAILURE } from '@skep/cli/exit-codes.ts'
+import { parseChoice } from '@skep/cli/arguments.ts'
+import { ExitError, UsageError } from '@skep/cli/command.ts'
 import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
 import { formatTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
-import type { AnnounceEndpoint, AnnounceProtocol } from './common/endpoints.ts'
+import type { AnnounceEndpoint } from './common/endpoints.ts'
 import {
   ANNOUNCE_PROTOCOLS,
   announcePortsOf,
@@ -19,8 +19,8 @@ import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './c
 export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'announce-list',
-    helpSummary: 'Print announce URLs for a client or .torrent file, one tier per replica.',
-    positionalArgs: [
+    summary: 'Print announce URLs for a client or .torrent file, one tier per replica.',
+    args: [
       [
         '[host...]',
         'public addresses of the replicas, as host or host:UDP-port:HTTP-port; default: --public-url of the replica, or their advertised addresses',
@@ -43,14 +43,12 @@ export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
 const DNS_RECORD_TTL_SECONDS = 3600
 
 async function runAnnounceList(
-  { client, resolvedConfig, wantsJson, options, print, printToStderr }: CtlContext,
+  { client, config, options, printToStderr, printResult }: CtlContext,
   ...hosts: string[]
-): Promise<number | undefined> {
-  const { udpPort, httpPort } = resolvedConfig.config
+): Promise<void> {
+  const { udpPort, httpPort } = config
   const ports: AnnouncePorts = { udpPort, httpPort }
-  const only = options.only as AnnounceProtocol | undefined
-  if (only !== undefined && !ANNOUNCE_PROTOCOLS.includes(only))
-    throw new UsageError(`--only must be udp, http or ws, not "${only}"`)
+  const only = parseChoice('--only', options.only, ANNOUNCE_PROTOCOLS)
   let tiers = announceTiersOf(
     hosts.map((host) => parseAnnounceEndpoint(host, ports)),
     only,
@@ -60,12 +58,10 @@ async function runAnnounceList(
     // Use the announce ports that the replica reports, or the configured ones if an older replica reports
     // none.
     tiers = clusterAnnounceTiers(status, status.udpPort === 0 ? ports : announcePortsOf(status), only)
-    if (tiers.length === 0) {
-      printToStderr(
+    if (tiers.length === 0)
+      throw new ExitError(
         'this replica has no advertised address; give the public host names with skep ctl announce-list HOST..., or start it with --public-url',
       )
-      return FAILURE
-    }
   }
   if (options.dns === true) {
     const records = dnsTxtRecordsByHost(tiers.flat())
@@ -74,20 +70,15 @@ async function runAnnounceList(
     const lines = [...records].map(
       ([host, record]) => `${host}. ${DNS_RECORD_TTL_SECONDS} IN TXT "${record}"`,
     )
-    print(wantsJson ? JSON.stringify(Object.fromEntries(records), null, 2) : lines.join('\n'))
+    printResult(Object.fromEntries(records), lines.join('\n'))
     printToStderr(
       'Clients that support BEP 34 announce only to the listed ports of these hosts, so list every tracker port.',
     )
-    return undefined
+    return
   }
   // Clients treat a blank line between URLs as a tier separator.
-  print(
-    wantsJson
-      ? JSON.stringify({ announce: tiers[0]![0], 'announce-list': tiers }, null, 2)
-      : tiers.join('\n\n'),
-  )
+  printResult({ announce: tiers[0]![0], 'announce-list': tiers }, tiers.join('\n\n'))
   for (const line of announceUrlAdviceLines(tiers.flat())) printToStderr(line)
-  return undefined
 }
 
 /** Parses `host`, `host:udp:http`, `[v6]` or `[v6]:udp:http`. Throws `UsageError`. */

@@ -21,8 +21,8 @@ const DNS_NAME_PATTERN = /^(\*\.)?[a-z0-9_]([a-z0-9_-]{0,62})(\.[a-z0-9_-]{1,63}
 export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'certs',
-    helpSummary: 'Create certificates signed by a private CA, for testing TLS or for a private network.',
-    positionalArgs: [
+    summary: 'Create certificates signed by a private CA, for testing TLS or for a private network.',
+    args: [
       ['<names...>', 'host names or IP addresses; join several with commas to put them in one certificate'],
     ],
     options: [['--out <folder>', 'Output directory (required). An existing CA in it is reused.']],
@@ -32,7 +32,7 @@ export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-async function runCerts({ options, wantsJson, print }: CtlContext, ...args: string[]): Promise<undefined> {
+async function runCerts({ options, json, print, printResult }: CtlContext, ...args: string[]): Promise<void> {
   if (typeof options.out !== 'string') throw new UsageError('certs: --out FOLDER is required')
   const requested = args.map(parseCertificateSubjectNames)
   const folder = options.out
@@ -45,10 +45,7 @@ async function runCerts({ options, wantsJson, print }: CtlContext, ...args: stri
     writeKeyPair(files, certificateAuthority.issue({ names, days: CERTIFICATE_VALIDITY_DAYS }))
     return { names, ...files }
   })
-  if (wantsJson) {
-    print(JSON.stringify({ ca, certificates: written }))
-    return
-  }
+  if (json) return printResult({ ca, certificates: written })
   const done = created ? 'Created a CA' : 'Used the existing CA'
   print(`${done} in ${folder} and issued certificates that are valid for ${CERTIFICATE_VALIDITY_DAYS} days:`)
   for (const { cert, key } of written) print(`  --tls-cert ${cert} --tls-key ${key}`)

@@ -1,11 +1,11 @@
 // Implements `skep ctl keys`, which manages the client keys that agents use to sign requests to a private
 // tracker. A key is shown only once; a lost key must be replaced.
 
+import { parseChoice } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { formatColumns } from '@skep/cli/terminal/table.ts'
 import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { formatColumns } from './common/format.ts'
 import {
   EXPIRES_OPTION,
   formatExpiry,
@@ -15,15 +15,13 @@ import {
 } from './common/lifetime.ts'
 import { fetchAllClientKeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { addClosestNameToNotFoundError } from './common/suggestions.ts'
-
-const KEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'revoke'] as const
+import { suggestClosestName } from './common/suggestions.ts'
 
 export const KEYS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'keys',
-    helpSummary: 'Manage the client keys with which agents sign requests to a private tracker.',
-    positionalArgs: [
+    summary: 'Manage the client keys with which agents sign requests to a private tracker.',
+    args: [
       ['[action]', 'list, add NAME or revoke NAME', 'list'],
       ['[name]', 'name of the agent, at most 32 bytes'],
     ],
@@ -36,35 +34,29 @@ export const KEYS_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-async function runKeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
-  const { client, wantsJson, options, print, printToStderr } = context
-  if (!(KEYS_SUBCOMMAND_ACTIONS as readonly string[]).includes(action))
-    throw new UsageError(
-      `keys ${action}: expected list, add or revoke${formatSuggestion(action, KEYS_SUBCOMMAND_ACTIONS)}`,
-    )
+async function runKeys(context: CtlContext, action = 'list', name?: string): Promise<void> {
+  const { client, json, options, print, printToStderr, printResult } = context
+  parseChoice('keys', action, ['list', 'add', 'revoke'])
   if ((action === 'list') !== (name === undefined))
     throw new UsageError(action === 'list' ? 'keys list takes no name' : `keys ${action} needs a name`)
   if (action === 'list') {
     const all = await fetchAllClientKeys(client)
-    if (wantsJson) print(JSON.stringify(all.map(keyJson), null, 2))
+    if (json) printResult(all.map(keyJson))
     else if (all.length === 0) printToStderr('no client keys; create one with skep ctl keys add NAME')
-    else print(formatColumns(['name', 'expires', 'last seen'], all.map(keyTableRow)))
+    else print(formatColumns([['name', 'expires', 'last seen'], ...all.map(keyTableRow)]))
   } else if (action === 'add') {
     const { key, text } = await client.addKey({
       name: name!,
       lifetimeSeconds: parseLifetimeSeconds(options.expires),
     })
-    print(wantsJson ? JSON.stringify({ ...keyJson(key!), key: text }, null, 2) : text)
+    printResult({ ...keyJson(key!), key: text }, text)
     printToStderr(
       'save this line to a file with mode 0600, and pass the file to skep agent --client-key-file',
     )
   } else {
-    await client.revokeKey({ name: name! }).catch(async (error: unknown) => {
-      throw await addClosestNameToNotFoundError(error, name!, () => fetchAllClientKeys(client))
-    })
-    print(wantsJson ? '{}' : `revoked client key ${sanitizeForTerminal(name!)}`)
+    await client.revokeKey({ name: name! }).catch(suggestClosestName(name!, () => fetchAllClientKeys(client)))
+    printResult({}, `revoked client key ${sanitizeForTerminal(name!)}`)
   }
-  return
 }
 
 const keyTableRow = (key: Key): string[] => [

@@ -3,13 +3,13 @@
 // directory.
 
 import { type Command, newCommand } from '@skep/cli/command.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
+import { PROCESS_IO, runSubcommands } from '@skep/cli/subcommand.ts'
 import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
 import { forceExitIfFileReadHangs } from '../../server/startup/exit.ts'
 import { FALLBACK_OPTION } from './common/failover.ts'
-import { CONNECTION_CONFIG_KEYS, type CtlIo, type CtlSubcommand, runSubcommand } from './common/subcommand.ts'
+import { CONNECTION_CONFIG_KEYS, type CtlSubcommand, runSubcommand } from './common/subcommand.ts'
 import { CA_OPTION } from './common/tls-options.ts'
 
 /** Loaders of the subcommands, in the order of the help text. */
@@ -55,50 +55,19 @@ export const ctlShellCompletions = async (): Promise<string[]> => [
   ],
 ]
 
-const PROCESS_IO: CtlIo = {
-  environment: process.env,
-  writeStdout: (text) => void process.stdout.write(text),
-  writeStderr: (text) => void process.stderr.write(text),
-}
-
-export async function ctlCommand(args: string[], io: CtlIo = PROCESS_IO): Promise<number> {
-  let code = OK
-  const program = newCommand('skep ctl', 'Inspect and administer a running replica through its control API.')
-  program.usage('[options] <command>').enablePositionalOptions(false)
-  for (const subcommand of await loadSubcommands(args[0])) {
-    const command = registerSubcommand(program, subcommand)
-    command.action(async (...provided: unknown[]) => {
-      const args = provided.slice(0, -2).flat() as string[]
-      code = (await runSubcommand(subcommand, command, args, io)) ?? OK
-    })
-  }
-  await program.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
+export async function ctlCommand(args: string[], io = PROCESS_IO): Promise<number> {
+  const code = await runSubcommands(
+    newCommand('skep ctl', 'Inspect and administer a running replica through its control API.'),
+    await loadSubcommands(args[0]),
+    args,
+    addSharedFlags,
+    (...selected) => runSubcommand(...selected, io),
+  )
   return await forceExitIfFileReadHangs(code)
 }
 
-function registerSubcommand(program: Command, subcommand: CtlSubcommand): Command {
-  const command = addConfigFlags(
-    program.command(subcommand.name).description(subcommand.helpSummary),
-    subcommand.configKeys ?? CONNECTION_CONFIG_KEYS,
-  )
-  for (const [syntax, text, defaultValue] of subcommand.positionalArgs ?? [])
-    command.argument(syntax, text, defaultValue)
-  for (const [flags, text] of subcommand.options ?? []) command.option(flags, text)
-  if (subcommand.configKeys?.includes('controlHost') !== false)
-    command.option(...CA_OPTION).option(...FALLBACK_OPTION)
-  return command
-    .option(...TOKEN_FILE_OPTION)
-    .option('--json', 'Print JSON instead of a table.')
-    .addHelpText('after', formatExamples(subcommand))
-    .exitOverride()
-    .configureOutput({ outputError: () => {} })
-    .showSuggestionAfterError(true)
-    .allowExcessArguments(false)
-}
-
-function formatExamples({ examples = [] }: CtlSubcommand): string {
-  const width = Math.max(...examples.map(([line]) => line.length))
-  return examples
-    .map(([line, text], i) => `${i === 0 ? '\nExamples:\n' : ''}  ${line.padEnd(width)}  # ${text}`)
-    .join('\n')
+function addSharedFlags(command: Command, { configKeys = CONNECTION_CONFIG_KEYS }: CtlSubcommand): Command {
+  addConfigFlags(command, configKeys)
+  if (configKeys.includes('controlHost')) command.option(...CA_OPTION).option(...FALLBACK_OPTION)
+  return command.option(...TOKEN_FILE_OPTION)
 }

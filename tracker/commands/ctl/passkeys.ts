@@ -2,16 +2,15 @@
 // clients. It lists them with their usage, and adds, shows, revokes and rotates them. The cluster generates
 // the passkeys, unless they are imported (common/passkey-import.ts).
 
-import { UsageError } from '@skep/cli/command.ts'
-import { FAILURE } from '@skep/cli/exit-codes.ts'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
+import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/cli/arguments.ts'
+import { ExitError, UsageError } from '@skep/cli/command.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { formatColumns } from '@skep/cli/terminal/table.ts'
 import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
 import { FEED_OPTIONS, printTransferFeed } from './accounting/feed.ts'
 import { announcePortsOf, announceTiersOf, clusterAnnounceTiers } from './common/endpoints.ts'
-import { formatColumns } from './common/format.ts'
 import {
   EXPIRES_OPTION,
   formatExpiry,
@@ -22,7 +21,7 @@ import {
 import { fetchAllPasskeys, fetchFirstPasskeys } from './common/pagination.ts'
 import { importPasskeys } from './common/passkey-import.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { addClosestNameToNotFoundError } from './common/suggestions.ts'
+import { suggestClosestName } from './common/suggestions.ts'
 
 const PASSKEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'import', 'show', 'revoke', 'rotate', 'feed'] as const
 const PASSKEY_SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
@@ -30,8 +29,8 @@ const PASSKEY_SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as co
 export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'passkeys',
-    helpSummary: 'Manage passkeys, the personal announce URLs of a private tracker.',
-    positionalArgs: [
+    summary: 'Manage passkeys, the personal announce URLs of a private tracker.',
+    args: [
       [
         '[action]',
         'list, add NAME, import FILE, show NAME, revoke NAME, rotate (replace the signing key) or feed (print transfers)',
@@ -61,11 +60,8 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-async function runPasskeys(context: CtlContext, action = 'list', name?: string): Promise<number | undefined> {
-  if (!(PASSKEYS_SUBCOMMAND_ACTIONS as readonly string[]).includes(action))
-    throw new UsageError(
-      `passkeys ${action}: expected list, add, import, show, revoke, rotate or feed${formatSuggestion(action, PASSKEYS_SUBCOMMAND_ACTIONS)}`,
-    )
+async function runPasskeys(context: CtlContext, action = 'list', name?: string): Promise<void> {
+  parseChoice('passkeys', action, PASSKEYS_SUBCOMMAND_ACTIONS)
   const takesNoName = ['list', 'rotate', 'feed'].includes(action)
   if (takesNoName && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
   if (!takesNoName && name === undefined)
@@ -76,20 +72,22 @@ async function runPasskeys(context: CtlContext, action = 'list', name?: string):
   else if (action === 'rotate') await rotatePasskeySigningKey(context)
   else if (action === 'revoke') await revokePasskey(context, name!)
   else return await printPasskeyUrls(context, name!, action === 'add')
-  return
 }
 
-async function listPasskeys({ client, wantsJson, options, print, printToStderr }: CtlContext): Promise<void> {
-  const sort = String(options.sort ?? 'name')
-  if (!(PASSKEY_SORT_KEYS as readonly string[]).includes(sort))
-    throw new UsageError(
-      `--sort ${sort}: expected one of ${PASSKEY_SORT_KEYS.join(', ')}${formatSuggestion(sort, PASSKEY_SORT_KEYS)}`,
-    )
+async function listPasskeys({
+  client,
+  json,
+  options,
+  print,
+  printToStderr,
+  printResult,
+}: CtlContext): Promise<void> {
+  const sort = parseChoice('--sort', options.sort, PASSKEY_SORT_KEYS) ?? 'name'
   const all = await fetchAllPasskeys(client)
-  const sorted = all.toSorted(PASSKEY_COMPARATORS[sort as keyof typeof PASSKEY_COMPARATORS])
-  if (wantsJson) print(JSON.stringify(sorted.map(passkeyJson), null, 2))
+  const sorted = all.toSorted(PASSKEY_COMPARATORS[sort])
+  if (json) printResult(sorted.map(passkeyJson))
   else if (all.length === 0) printToStderr('no passkeys; create one with skep ctl passkeys add NAME')
-  else print(formatColumns(PASSKEY_COLUMN_TITLES, sorted.map(passkeyTableRow)))
+  else print(formatColumns([PASSKEY_COLUMN_TITLES, ...sorted.map(passkeyTableRow)]))
 }
 
 /** Returns the share ratio (uploaded over downloaded), or Infinity if nothing was downloaded. */
@@ -119,7 +117,7 @@ const PASSKEY_COLUMN_TITLES = ['name', 'torrent', 'expires', 'peers', 'down', 'u
 
 const passkeyTableRow = (passkey: Passkey): string[] => [
   sanitizeForTerminal(passkey.name),
-  passkey.infoHash.length === 0 ? 'all' : toHex(passkey.infoHash),
+  passkey.infoHash.length === 0 ? 'all' : passkey.infoHash.toHex(),
   formatExpiry(passkey.expiresAt),
   passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
   formatSize(passkey.downloadedBytes),
@@ -128,12 +126,10 @@ const passkeyTableRow = (passkey: Passkey): string[] => [
   formatLastSeen(passkey),
 ]
 
-const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
-
 const passkeyJson = (passkey: Passkey): object => ({
   name: passkey.name,
   imported: passkey.imported,
-  infoHash: passkey.infoHash.length === 0 ? null : toHex(passkey.infoHash),
+  infoHash: passkey.infoHash.length === 0 ? null : passkey.infoHash.toHex(),
   expiresAt: unixSecondsToIsoTime(passkey.expiresAt),
   createdAt: unixSecondsToIsoTime(passkey.createdAt),
   peers: passkey.peers,
@@ -145,21 +141,15 @@ const passkeyJson = (passkey: Passkey): object => ({
 })
 
 /** Prints the announce URLs of a new or existing passkey. */
-async function printPasskeyUrls(
-  context: CtlContext,
-  name: string,
-  isNew: boolean,
-): Promise<number | undefined> {
-  const { client, wantsJson, options, print, printToStderr } = context
+async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolean): Promise<void> {
+  const { client, options, printToStderr, printResult } = context
   const { passkey, text } = isNew
     ? await client.addPasskey(addPasskeyRequestOf(name, options))
     : await fetchPasskey(context, name)
-  if (passkey?.imported === true) {
-    printToStderr(
+  if (passkey?.imported === true)
+    throw new ExitError(
       `the passkey of ${sanitizeForTerminal(name)} was imported and is stored hashed, so its URLs cannot be shown; to issue a new one, revoke it and add the name again`,
     )
-    return FAILURE
-  }
   const status = await client.status({})
   const ports = announcePortsOf(status)
   const known = clusterAnnounceTiers(status, ports)
@@ -168,15 +158,10 @@ async function printPasskeyUrls(
   const tiers = ['http', 'udp'].flatMap((protocol) =>
     urls.filter((url) => url.startsWith(protocol)).map((url) => [addPasskeyToAnnounceUrl(url, text)]),
   )
-  if (wantsJson)
-    print(
-      JSON.stringify(
-        { ...passkeyJson(passkey!), passkey: text, announce: tiers[0]![0], 'announce-list': tiers },
-        null,
-        2,
-      ),
-    )
-  else print(tiers.join('\n\n'))
+  printResult(
+    { ...passkeyJson(passkey!), passkey: text, announce: tiers[0]![0], 'announce-list': tiers },
+    tiers.join('\n\n'),
+  )
   printToStderr(`keep these URLs private: anyone who has one can announce as ${sanitizeForTerminal(name)}`)
   if (known.length === 0)
     printToStderr('replace 127.0.0.1 with the public host name, or start the replica with --public-url')
@@ -185,7 +170,6 @@ async function printPasskeyUrls(
   )
   if (status.passkeys === PasskeyMode.OFF)
     printToStderr('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
-  return
 }
 
 /**
@@ -196,19 +180,15 @@ const addPasskeyToAnnounceUrl = (url: string, passkey: string): string =>
   url.startsWith('udp') ? `${url}?t=${passkey}` : url.replace(/\/announce$/, `/t/${passkey}/announce`)
 
 async function fetchPasskey({ client }: CtlContext, name: string) {
-  return await client.getPasskey({ name }).catch(async (error: unknown) => {
-    throw await addClosestNameToNotFoundError(error, name, () => fetchFirstPasskeys(client))
-  })
+  return await client.getPasskey({ name }).catch(suggestClosestName(name, () => fetchFirstPasskeys(client)))
 }
 
 function addPasskeyRequestOf(name: string, options: CtlContext['options']) {
-  const { infoHash, peers } = options as { readonly infoHash?: string; readonly peers?: string }
+  const { infoHash, peers } = options
   const hash = infoHash === undefined ? '' : readInfoHash(infoHash)
   if (hash === null)
     throw new UsageError(`--info-hash ${infoHash}: expected 40 hex digits, 32 base32 digits or a magnet link`)
-  const maxPeers = peers === undefined ? 0 : Number(peers)
-  if (!Number.isInteger(maxPeers) || maxPeers < 0 || maxPeers > 0x7fffffff || peers === '')
-    throw new UsageError(`--peers ${peers}: expected a whole number`)
+  const maxPeers = parseArgument('--peers', peers, wholeNumberBetween(0, 0x7fffffff)) ?? 0
   return {
     name,
     infoHash: Buffer.from(hash, 'hex'),
@@ -217,27 +197,17 @@ function addPasskeyRequestOf(name: string, options: CtlContext['options']) {
   }
 }
 
-async function revokePasskey({ client, wantsJson, print }: CtlContext, name: string): Promise<void> {
-  await client.revokePasskey({ name }).catch(async (error: unknown) => {
-    throw await addClosestNameToNotFoundError(error, name, () => fetchFirstPasskeys(client))
-  })
-  print(
-    wantsJson
-      ? '{}'
-      : `revoked the passkey of ${sanitizeForTerminal(name)}; its peers are removed from their swarms`,
+async function revokePasskey({ client, printResult }: CtlContext, name: string): Promise<void> {
+  await client.revokePasskey({ name }).catch(suggestClosestName(name, () => fetchFirstPasskeys(client)))
+  printResult(
+    {},
+    `revoked the passkey of ${sanitizeForTerminal(name)}; its peers are removed from their swarms`,
   )
 }
 
-async function rotatePasskeySigningKey({
-  client,
-  wantsJson,
-  print,
-  printToStderr,
-}: CtlContext): Promise<void> {
+async function rotatePasskeySigningKey({ client, printToStderr, printResult }: CtlContext): Promise<void> {
   const { generation } = await client.rotatePasskeyKey({})
-  print(
-    wantsJson ? JSON.stringify({ generation }) : `passkeys are now signed with key generation ${generation}`,
-  )
+  printResult({ generation }, `passkeys are now signed with key generation ${generation}`)
   printToStderr(
     'URLs signed with the previous key stay valid until the next rotation, and older URLs are now invalid; ' +
       'print the new URLs with skep ctl passkeys show NAME. Imported passkeys are not affected.',

@@ -4,6 +4,7 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { ExitError } from '@skep/cli/command.ts'
 import { FAILURE, IO, OK } from '@skep/cli/exit-codes.ts'
 import { loadCore } from '@skep/raft'
 import { openLog } from '../../replica/log/store.ts'
@@ -14,11 +15,11 @@ import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 export const RECOVER_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'recover',
-    helpSummary: 'Rebuild the cluster from one stopped replica after a permanent loss of quorum.',
+    summary: 'Rebuild the cluster from one stopped replica after a permanent loss of quorum.',
     options: [['--force', 'Perform the recovery. Without this flag, only report what would be lost.']],
     configKeys: ['dataDir'],
     runsWithoutNetworkKey: () => true,
-    run: (context) => runRecover(context),
+    run: runRecover,
   },
 ]
 
@@ -26,22 +27,14 @@ export const RECOVER_COMMANDS: readonly CtlSubcommand[] = [
 const RAFT_CORE_MEMORY_LIMIT_BYTES = 64 * 1024 * 1024
 
 /** Prints what a recovery would lose and, with `--force`, performs it. */
-async function runRecover({
-  resolvedConfig,
-  options,
-  wantsJson,
-  print,
-  printToStderr,
-}: CtlContext): Promise<number> {
-  const { dataDir } = resolvedConfig.config
+async function runRecover({ config, options, json, print, printResult }: CtlContext): Promise<number> {
+  const { dataDir } = config
   const force = options.force === true
   const folder = join(dataDir, 'replica')
-  if (!existsSync(folder)) {
-    printToStderr(
+  if (!existsSync(folder))
+    throw new ExitError(
       `${dataDir} contains no replica data; set --data-dir to a replica's directory, such as skep-data/r0`,
     )
-    return FAILURE
-  }
   try {
     const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
     const log = await openLog(levelDbDisk(folder), { group: 0, allowUnsyncedWrites: false })
@@ -52,18 +45,16 @@ async function runRecover({
         force,
         MAX_CLUSTER_VERSION,
       )
-      if (wantsJson) print(JSON.stringify(report, null, 2))
-      else for (const line of report.messages) print(line)
+      printResult(report, report.messages)
       if (report.error !== null) return FAILURE
-      if (!wantsJson && report.done) print('Recovery complete. Start the replica with its usual options.')
-      else if (!wantsJson && report.removed.length > 0)
+      if (!json && report.done) print('Recovery complete. Start the replica with its usual options.')
+      else if (!json && report.removed.length > 0)
         print('Nothing was changed. To perform the recovery, run skep ctl recover --force.')
       return OK
     } finally {
       await log.close()
     }
   } catch (error) {
-    printToStderr(`${dataDir}: ${error instanceof Error ? error.message : String(error)}`)
-    return IO
+    throw new ExitError(`${dataDir}: ${error instanceof Error ? error.message : String(error)}`, IO)
   }
 }

@@ -5,6 +5,7 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
+import { ExitError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, IO, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
@@ -48,16 +49,12 @@ const CREDENTIALS_NOT_RESTORED_WARNING =
   'warning: a running cluster keeps its own passkeys, client keys and tokens, and all others are invalid in it; ' +
   'to move credentials, restore a backup from --with-credentials into an empty --data-dir'
 
-/** Verifies a backup file and returns its header. On failure, prints the reason and returns an exit code. */
-export async function verifyBackupOrGetExitCode(
-  file: string,
-  note: (text: string) => void,
-): Promise<BackupHeader | number> {
+/** Verifies a backup file and returns its header. Rejects with `ExitError`. */
+export async function readBackupHeader(file: string): Promise<BackupHeader> {
   try {
     return await verifyBackupFile(readFileAsStream(file))
   } catch (error) {
-    note(`${file}: ${describeFileError(error)}`)
-    return error instanceof BackupDamaged ? FAILURE : IO
+    throw new ExitError(`${file}: ${describeFileError(error)}`, error instanceof BackupDamaged ? FAILURE : IO)
   }
 }
 
@@ -65,17 +62,16 @@ export async function verifyBackupOrGetExitCode(
 export const shardOfBackup = ({ bootstrapRecord }: BackupHeader): number =>
   (bootstrapRecord as BootstrapRecord).shard ?? 0
 
-export async function runRestore(context: CtlContext, file: string): Promise<number | undefined> {
-  const { options, resolvedConfig, printToStderr, client } = context
-  const header = await verifyBackupOrGetExitCode(file, printToStderr)
-  if (typeof header === 'number') return header
+export async function runRestore(context: CtlContext, file: string): Promise<void> {
+  const { options, config, printToStderr, client } = context
+  const header = await readBackupHeader(file)
   if (shardOfBackup(header) !== 0)
     printToStderr(
       `warning: ${file} has only the torrents of shard ${shardOfBackup(header)}; skep ctl snapshot merge combines the backups of all shards`,
     )
   const running = options.dryRun === true || options.yesReplace !== undefined
   if (running) return await restoreIntoRunningCluster(context, file, header, await client.status({}))
-  if (isEmptyOrMissing(resolvedConfig.config.dataDir)) return await restoreAsNewCluster(context, file, header)
+  if (isEmptyOrMissing(config.dataDir)) return await restoreAsNewCluster(context, file, header)
   // A non-empty data directory may hold just the key of a running cluster, as with `skep start --replicas`.
   // If no replica responds, restore into the directory, which fails with an explanation if it has data.
   const status = await client.status({}).catch(() => null)
@@ -94,14 +90,15 @@ async function restoreIntoRunningCluster(
   file: string,
   header: BackupHeader,
   status: StatusResponse,
-): Promise<number | undefined> {
-  const { client, options, wantsJson, print, printToStderr } = context
+): Promise<void> {
+  const { client, options, json, print, printToStderr, printResult } = context
   const clusterId = status.raft?.clusterId
   const id = options.yesReplace
-  if (id !== undefined && id !== clusterId) {
-    printToStderr(`${id} is not the ID of this cluster; skep ctl status shows the ID in the "raft" line`)
-    return USAGE
-  }
+  if (id !== undefined && id !== clusterId)
+    throw new ExitError(
+      `${id} is not the ID of this cluster; skep ctl status shows the ID in the "raft" line`,
+      USAGE,
+    )
   const shards = hasOtherShards(status) ? await findShardLeaders(context) : null
   const targets: RestoreTarget[] = shards === null ? [{ id: 0, client, status }] : []
   for (const leader of shards?.leaders ?? [])
@@ -117,28 +114,21 @@ async function restoreIntoRunningCluster(
   const difference = computeRestoreDifference(current, next, MAX_TORRENTS_IN_PREVIEW)
   const isEmpty = targets.every((target) => (target.status.table?.torrents ?? 0n) === 0n)
   const dry = options.dryRun === true || (id === undefined && !isEmpty)
-  if (dry && wantsJson) print(JSON.stringify({ file, clusterId, replaced: false, ...difference }))
-  else if (!wantsJson) print(describeRestoreDifference(difference))
+  if (dry && json) printResult({ file, clusterId, replaced: false, ...difference })
+  else if (!json) print(describeRestoreDifference(difference))
   if (options.dryRun === true) return
-  if (dry) {
-    printToStderr(
+  if (dry)
+    throw new ExitError(
       'nothing was changed: to replace the existing swarms, add --yes-replace ID with the cluster ID from skep ctl status',
     )
-    return FAILURE
-  }
   const [obstacle] = targets.flatMap((target) => whyRestoreMustWait(target.status, file) ?? [])
-  if (obstacle !== undefined) {
-    printToStderr(`nothing was changed: ${obstacle}`)
-    return TEMPORARY
-  }
+  if (obstacle !== undefined) throw new ExitError(`nothing was changed: ${obstacle}`, TEMPORARY)
   const now = await replaceSwarmsOf(targets, next, id !== undefined)
   await shards?.assertNoSlotMoved('their torrents may not be restored, so repeat the restore')
-  if (wantsJson) print(JSON.stringify({ file, clusterId, replaced: true, ...difference, ...now }))
-  else
-    print(
-      `restore complete: the cluster now has ${formatCount(now.torrents, 'torrent')} and ${formatCount(now.peers, 'peer')}`,
-    )
-  return
+  printResult(
+    { file, clusterId, replaced: true, ...difference, ...now },
+    `restore complete: the cluster now has ${formatCount(now.torrents, 'torrent')} and ${formatCount(now.peers, 'peer')}`,
+  )
 }
 
 function whyRestoreMustWait({ raft, disk }: StatusResponse, file: string): string | null {
@@ -195,15 +185,14 @@ function describeRestoreDifference({ removed, added, kept, torrents, examples }:
 
 /** Bootstraps a single-member cluster in `--data-dir`, with new IDs and keys. */
 async function restoreAsNewCluster(
-  { resolvedConfig, wantsJson, print, printToStderr }: CtlContext,
+  { config, json, print, printToStderr, printResult }: CtlContext,
   file: string,
   { hasCredentials }: BackupHeader,
-): Promise<number | undefined> {
-  const { config } = resolvedConfig
+): Promise<void> {
   try {
     const done = await writeDataDirFromBackup(config, file)
     if (!hasCredentials) printToStderr(`warning: ${NO_CREDENTIALS_WARNING}`)
-    if (wantsJson) print(JSON.stringify(done, null, 2))
+    if (json) printResult(done)
     else {
       print(`Created cluster ${done.clusterId} in ${config.dataDir} from ${file}.`)
       print(
@@ -212,8 +201,10 @@ async function restoreAsNewCluster(
     }
     return
   } catch (error) {
-    printToStderr(`${config.dataDir}: ${error instanceof Error ? error.message : String(error)}`)
-    return (error as NodeJS.ErrnoException).code === undefined ? FAILURE : IO
+    throw new ExitError(
+      `${config.dataDir}: ${error instanceof Error ? error.message : String(error)}`,
+      (error as NodeJS.ErrnoException).code === undefined ? FAILURE : IO,
+    )
   }
 }
 

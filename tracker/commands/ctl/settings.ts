@@ -2,6 +2,7 @@
 // arguments use the names and limits of the options that set the initial values.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
+import { parseChoice } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { parseOptionValue } from '@skep/cli/options/layers.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
@@ -9,19 +10,20 @@ import { formatCount } from '@skep/wire/format.ts'
 import {
   type ChangeSettingsRequestSchema,
   PasskeyMode,
+  SettingsSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { settingToProtoValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { OPTION_TABLE } from '../../config/table.ts'
-import { formatProtoJson, formatSettingsTable } from './common/format.ts'
+import { formatSettingsTable, protoJson } from './common/format.ts'
 import { fetchAllClientKeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'settings',
-    helpSummary: 'Show or change the cluster settings.',
-    positionalArgs: [
+    summary: 'Show or change the cluster settings.',
+    args: [
       ['[action]', 'get or set', 'get'],
       ['[name=value...]', 'such as interval=20m numwant-max=100 passkeys=required'],
     ],
@@ -45,18 +47,17 @@ const SETTING_NAMES = Object.keys(
 ) as readonly (keyof typeof CONFIG_KEY_BY_SETTING_NAME)[]
 
 async function runSettings(
-  { client, wantsJson, print, printToStderr }: CtlContext,
+  { client, printToStderr, printResult }: CtlContext,
   action = 'get',
   ...args: string[]
-): Promise<undefined> {
-  if (action !== 'get' && action !== 'set')
-    throw new UsageError(`settings ${action}: expected get or set${formatSuggestion(action, ['get', 'set'])}`)
+): Promise<void> {
+  parseChoice('settings', action, ['get', 'set'])
   if (action === 'set' && args.length === 0)
     throw new UsageError('settings set needs name=value, such as interval=20m')
   if (action === 'get' && args.length > 0) throw new UsageError('settings get takes no arguments')
   const { settings: current } =
     action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(args))
-  print(wantsJson ? formatProtoJson('settings', current!) : formatSettingsTable(current!))
+  printResult(protoJson(SettingsSchema, current!), formatSettingsTable(current!))
   if (action === 'get' || current?.passkeys !== PasskeyMode.REQUIRED) return
   const { passkeys, nextPageToken } = await client.listPasskeys({})
   const keys = await fetchAllClientKeys(client)

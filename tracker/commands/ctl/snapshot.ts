@@ -3,10 +3,11 @@
 
 import { randomBytes } from 'node:crypto'
 import { existsSync, statSync } from 'node:fs'
-import { UsageError } from '@skep/cli/command.ts'
+import { parseChoice } from '@skep/cli/arguments.ts'
+import { ExitError, UsageError } from '@skep/cli/command.ts'
 import { IO } from '@skep/cli/exit-codes.ts'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
+import { SnapshotResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
   type BackupHeader,
   readFileAsStream,
@@ -18,17 +19,17 @@ import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { rehashSnapshotWithoutKey } from '../../swarm/machine/backup-conversion.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { backupChunksOf } from './common/client.ts'
-import { formatProtoJson } from './common/format.ts'
+import { protoJson } from './common/format.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
-import { runRestore, shardOfBackup, verifyBackupOrGetExitCode } from './restore.ts'
+import { readBackupHeader, runRestore, shardOfBackup } from './restore.ts'
 import { backupOfAllShards, loadBackup, mergeBackups } from './shards/backup.ts'
 import { hasOtherShards } from './shards/leaders.ts'
 
 export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'snapshot',
-    helpSummary: 'Take a snapshot, or save, check or restore a backup.',
-    positionalArgs: [
+    summary: 'Take a snapshot, or save, check or restore a backup.',
+    args: [
       [
         '[action]',
         'take (snapshot now and compact the log), save FILE, check FILE, restore FILE or merge FILE PARTS',
@@ -58,8 +59,6 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-const SNAPSHOT_SUBCOMMAND_ACTIONS = ['take', 'save', 'check', 'restore', 'merge']
-
 /**
  * Runs `skep ctl snapshot take`, `save`, `check`, `restore` or `merge`. All actions except `take` need a
  * file.
@@ -69,11 +68,8 @@ async function runSnapshot(
   action = 'take',
   file?: string,
   ...parts: string[]
-): Promise<number | undefined> {
-  if (!SNAPSHOT_SUBCOMMAND_ACTIONS.includes(action))
-    throw new UsageError(
-      `snapshot ${action}: expected take, save, check, restore or merge${formatSuggestion(action, SNAPSHOT_SUBCOMMAND_ACTIONS)}`,
-    )
+): Promise<void> {
+  parseChoice('snapshot', action, ['take', 'save', 'check', 'restore', 'merge'])
   if (action === 'take' && file !== undefined)
     throw new UsageError(
       'snapshot take writes to the data directory and takes no file; for a backup, use snapshot save FILE',
@@ -88,12 +84,11 @@ async function runSnapshot(
     : await runRestore(context, file)
 }
 
-async function takeSnapshot({ client, wantsJson, print }: CtlContext): Promise<undefined> {
+async function takeSnapshot({ client, printResult }: CtlContext): Promise<void> {
   const response = await client.snapshot({})
-  print(
-    wantsJson
-      ? formatProtoJson('snapshot', response)
-      : `took a snapshot at index ${response.snapshotIndex} and compacted the log`,
+  printResult(
+    protoJson(SnapshotResponseSchema, response),
+    `took a snapshot at index ${response.snapshotIndex} and compacted the log`,
   )
 }
 
@@ -104,19 +99,14 @@ async function* backupOfRunningCluster(context: CtlContext): AsyncGenerator<Uint
   else yield* rehashBackupWithRandomSeed(backupChunksOf(client.saveSnapshot({ includeCredentials })))
 }
 
-async function mergeBackupFiles(
-  context: CtlContext,
-  file: string,
-  parts: string[],
-): Promise<number | undefined> {
+async function mergeBackupFiles(context: CtlContext, file: string, parts: string[]): Promise<void> {
   if (parts.length < 2)
     throw new UsageError('snapshot merge needs a new file and the backups of at least two shards')
   if (existsSync(file))
     throw new UsageError(`snapshot merge writes to its first file, but ${file} already exists`)
   const shards: number[] = []
   for (const part of parts) {
-    const header = await verifyBackupOrGetExitCode(part, context.printToStderr)
-    if (typeof header === 'number') return header
+    const header = await readBackupHeader(part)
     shards.push(shardOfBackup(header))
   }
   if (shards[0] !== 0 || new Set(shards).size < shards.length)
@@ -128,23 +118,17 @@ async function mergeBackupFiles(
 }
 
 async function saveBackup(
-  { wantsJson, print, printToStderr }: CtlContext,
+  { printResult }: CtlContext,
   file: string,
   pieces: AsyncIterable<Uint8Array>,
-): Promise<number | undefined> {
+): Promise<void> {
   const bytes = await writeBackup(file, pieces).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
-    printToStderr(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
-    return null
+    throw new ExitError(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`, IO)
   })
-  if (bytes === null) return IO
   const header = await verifyBackupFile(readFileAsStream(file))
-  print(
-    wantsJson
-      ? JSON.stringify({ file, ...header, bytes }, null, 2)
-      : `${file}: ${describeBackup(header, bytes)}`,
-  )
-  return
+
+  printResult({ file, ...header, bytes }, `${file}: ${describeBackup(header, bytes)}`)
 }
 
 function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
@@ -175,16 +159,7 @@ function describeBackup(
   return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}, ${hasCredentials ? 'with' : 'without'} credentials`
 }
 
-async function verifyAndDescribeBackupFile(
-  { wantsJson, print, printToStderr }: CtlContext,
-  file: string,
-): Promise<number | undefined> {
-  const header = await verifyBackupOrGetExitCode(file, printToStderr)
-  if (typeof header === 'number') return header
-  print(
-    wantsJson
-      ? JSON.stringify({ file, ...header }, null, 2)
-      : `${file}: ${describeBackup(header, statSync(file).size)}`,
-  )
-  return
+async function verifyAndDescribeBackupFile({ printResult }: CtlContext, file: string): Promise<void> {
+  const header = await readBackupHeader(file)
+  printResult({ file, ...header }, `${file}: ${describeBackup(header, statSync(file).size)}`)
 }

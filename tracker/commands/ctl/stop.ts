@@ -1,9 +1,9 @@
 // Implements `skep ctl drain`, `stop` and `start`. `stop` does not wait for the process to exit.
 
 import { setTimeout as wait } from 'node:timers/promises'
+import { durationBetween, parseArgument } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE, TEMPORARY } from '@skep/cli/exit-codes.ts'
-import { parseMilliseconds } from '@skep/cli/options/values.ts'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
@@ -11,7 +11,7 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'drain',
     targetsOneReplica: () => true,
-    helpSummary: 'Prepare for shutdown: transfer leadership, fail readiness, keep serving.',
+    summary: 'Prepare for shutdown: transfer leadership, fail readiness, keep serving.',
     options: [
       ['--for <duration>', 'How long to wait before the command returns. Default: 5s.'],
       ['--undo', 'Cancel the drain.'],
@@ -21,7 +21,7 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'stop',
     targetsOneReplica: () => true,
-    helpSummary: 'Shut down the replica cleanly.',
+    summary: 'Shut down the replica cleanly.',
     options: [
       ['--drain', 'Drain the replica first.'],
       ['--for <duration>', 'With --drain: how long to drain. Default: 5s.'],
@@ -36,7 +36,7 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'start',
     targetsOneReplica: () => true,
-    helpSummary: 'Restart a replica that was stopped with --standby.',
+    summary: 'Restart a replica that was stopped with --standby.',
     run: startReplica,
   },
 ]
@@ -50,59 +50,52 @@ const DEFAULT_DRAIN_DURATION = '5s'
 /**
  * Transfers leadership and fails readiness, then keeps serving for `--for`. The replica can then be stopped.
  */
-async function drainReplica(context: CtlContext): Promise<undefined> {
-  const { client, wantsJson, options, print } = context
+async function drainReplica(context: CtlContext): Promise<void> {
+  const { client, options, printResult } = context
   const undo = options.undo === true
   const { message } = await client.drain({
-    forMs: undo ? 0 : parseDrainDurationMs(options.for ?? DEFAULT_DRAIN_DURATION),
+    forMs: undo ? 0 : parseDrainDurationMs(options.for),
     undo,
   })
-  print(wantsJson ? JSON.stringify({ message }) : message)
+  printResult({ message }, message)
 }
 
 /** Stops the replica, optionally after a drain. */
-async function stopReplica(context: CtlContext): Promise<undefined> {
-  const { client, wantsJson, options, print } = context
+async function stopReplica(context: CtlContext): Promise<void> {
+  const { client, json, options, print, printResult } = context
   if (options.drain !== true && options.for !== undefined) throw new UsageError('--for requires --drain')
   if (options.drain === true) {
     const { message } = await client.drain({
-      forMs: parseDrainDurationMs(options.for ?? DEFAULT_DRAIN_DURATION),
+      forMs: parseDrainDurationMs(options.for),
     })
-    if (!wantsJson) print(message)
+    if (!json) print(message)
   }
   const keepControl = options.standby === true
   if (keepControl && options.purge === true) throw new UsageError('--standby and --purge cannot be combined')
   await client.stop({ purge: options.purge === true, keepControl })
-  print(
-    wantsJson
-      ? '{}'
-      : keepControl
-        ? 'the replica is stopping; restart it with skep ctl start'
-        : 'the replica is stopping',
+  printResult(
+    {},
+    keepControl ? 'the replica is stopping; restart it with skep ctl start' : 'the replica is stopping',
   )
 }
 
 /** Starts a stopped replica and waits until it serves, or prints why it does not. */
-async function startReplica({ client, wantsJson, print }: CtlContext): Promise<number | undefined> {
+async function startReplica({ client, printResult }: CtlContext): Promise<number | undefined> {
   await client.start({})
   const deadline = performance.now() + REPLICA_START_TIMEOUT_MS
   for (;;) {
     const { name, state, notReady } = await client.status({})
     if (state === State.SERVING) {
-      print(wantsJson ? JSON.stringify({ name }) : `${name} is serving`)
+      printResult({ name }, `${name} is serving`)
       return undefined
     }
     if (state === State.STOPPED || performance.now() > deadline) {
-      print(wantsJson ? JSON.stringify({ name, notReady }) : `${name} is not serving: ${notReady}`)
+      printResult({ name, notReady }, `${name} is not serving: ${notReady}`)
       return state === State.STOPPED ? FAILURE : TEMPORARY
     }
     await wait(STATUS_POLL_INTERVAL_MS)
   }
 }
 
-function parseDrainDurationMs(provided: unknown): number {
-  const ms = parseMilliseconds(String(provided))
-  if (ms === null || !Number.isInteger(ms) || ms > 600_000)
-    throw new UsageError(`--for ${provided}: expected a duration of at most 10m, such as 500ms or 10s`)
-  return ms
-}
+const parseDrainDurationMs = (text = DEFAULT_DRAIN_DURATION): number =>
+  parseArgument('--for', text, durationBetween(0, 600_000))!

@@ -2,19 +2,15 @@
 // contacting a replica. Named tokens have a role, are issued and revoked by the cluster, and are shown only
 // once.
 
+import { parseChoice } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { formatColumns } from '@skep/cli/terminal/table.ts'
 import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ROLES_ASCENDING, type Role } from '../../admin/auth/roles.ts'
 import { PROTO_ROLE_BY_NAME } from '../../admin/control/credential-handlers.ts'
-import {
-  deriveControlApiToken,
-  deriveSwarmListingToken,
-  networkKeyPath,
-  readNetworkKeys,
-} from '../../admin/keys/network-key.ts'
-import { formatColumns } from './common/format.ts'
+import { deriveControlApiToken, deriveSwarmListingToken } from '../../admin/keys/network-key.ts'
+import { credentialsOf } from './common/connection.ts'
 import {
   EXPIRES_OPTION,
   formatExpiry,
@@ -22,7 +18,7 @@ import {
   unixSecondsToIsoTime,
 } from './common/lifetime.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { addClosestNameToNotFoundError } from './common/suggestions.ts'
+import { suggestClosestName } from './common/suggestions.ts'
 
 /** Tokens that are derived from the network key. */
 const TOKEN_DERIVERS_BY_ACTION: { readonly [what: string]: (networkKey: string) => string } = {
@@ -34,8 +30,8 @@ const TOKEN_SUBCOMMAND_ACTIONS = [...Object.keys(TOKEN_DERIVERS_BY_ACTION), 'lis
 export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'token',
-    helpSummary: 'Print or manage control API tokens.',
-    positionalArgs: [
+    summary: 'Print or manage control API tokens.',
+    args: [
       [
         '[action]',
         'read (print a token for swarm lists only), control (print an admin token), list, add NAME or revoke NAME',
@@ -61,59 +57,38 @@ export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-async function runToken(context: CtlContext, action = 'read', name?: string): Promise<undefined> {
-  const { client, wantsJson, options, print, printToStderr } = context
-  if (!TOKEN_SUBCOMMAND_ACTIONS.includes(action))
-    throw new UsageError(
-      `token ${action}: expected read, control, list, add or revoke${formatSuggestion(action, TOKEN_SUBCOMMAND_ACTIONS)}`,
-    )
+async function runToken(context: CtlContext, action = 'read', name?: string): Promise<void> {
+  const { client, json, options, print, printToStderr, printResult } = context
+  parseChoice('token', action, TOKEN_SUBCOMMAND_ACTIONS)
   const named = action === 'add' || action === 'revoke'
   if (named !== (name !== undefined))
     throw new UsageError(named ? `token ${action} needs a name` : `token ${action} takes no name`)
-  if (action in TOKEN_DERIVERS_BY_ACTION)
-    await printTokenFromNetworkKey(context, TOKEN_DERIVERS_BY_ACTION[action]!)
-  else if (action === 'list') {
+  if (action in TOKEN_DERIVERS_BY_ACTION) {
+    // Without a token file and an environment, the credentials are those of the network key.
+    const [token] = await credentialsOf(context.config, undefined, {}).loadTokens(
+      TOKEN_DERIVERS_BY_ACTION[action],
+    )
+    printResult({ token }, token)
+  } else if (action === 'list') {
     const { tokens } = await client.listTokens({})
-    if (wantsJson) print(JSON.stringify(tokens.map(tokenJson), null, 2))
+    if (json) printResult(tokens.map(tokenJson))
     else if (tokens.length === 0) printToStderr('no named tokens; create one with skep ctl token add NAME')
-    else print(formatColumns(['name', 'role', 'expires', 'created'], tokens.map(tokenTableRow)))
+    else print(formatColumns([['name', 'role', 'expires', 'created'], ...tokens.map(tokenTableRow)]))
   } else if (action === 'add') {
     const request = {
       name: name!,
-      role: parseRole(options.role),
+      role: PROTO_ROLE_BY_NAME[parseChoice('--role', options.role, ROLES_ASCENDING) ?? 'reader'],
       lifetimeSeconds: parseLifetimeSeconds(options.expires),
     }
     const { token: added, text } = await client.addToken(request)
-    print(wantsJson ? JSON.stringify({ ...tokenJson(added!), token: text }, null, 2) : text)
+    printResult({ ...tokenJson(added!), token: text }, text)
     printToStderr('this token is shown only once, because the cluster stores only its hash')
   } else {
-    await client.revokeToken({ name: name! }).catch(async (error: unknown) => {
-      throw await addClosestNameToNotFoundError(
-        error,
-        name!,
-        async () => (await client.listTokens({})).tokens,
-      )
-    })
-    print(wantsJson ? '{}' : `revoked token ${sanitizeForTerminal(name!)}`)
+    await client
+      .revokeToken({ name: name! })
+      .catch(suggestClosestName(name!, async () => (await client.listTokens({})).tokens))
+    printResult({}, `revoked token ${sanitizeForTerminal(name!)}`)
   }
-  return
-}
-
-async function printTokenFromNetworkKey(
-  { resolvedConfig, wantsJson, print }: CtlContext,
-  deriveToken: (networkKey: string) => string,
-): Promise<void> {
-  const { dataDir, networkKeyFile } = resolvedConfig.config
-  const { keys } = await readNetworkKeys(networkKeyPath(dataDir, networkKeyFile))
-  print(wantsJson ? JSON.stringify({ token: deriveToken(keys[0]!) }) : deriveToken(keys[0]!))
-}
-
-function parseRole(provided: unknown = 'reader'): TokenRole {
-  const role = ROLES_ASCENDING.find((each) => each === provided)
-  if (role !== undefined) return PROTO_ROLE_BY_NAME[role]
-  throw new UsageError(
-    `--role ${provided}: expected reader, operator or admin${formatSuggestion(String(provided), ROLES_ASCENDING)}`,
-  )
 }
 
 const roleName = (role: TokenRole): Role | '?' =>

@@ -2,15 +2,20 @@
 // only the queried replica.
 
 import { setTimeout as wait } from 'node:timers/promises'
-import { Action, type Talker, type TopResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { formatProtoJson } from './common/format.ts'
+import {
+  Action,
+  type Talker,
+  type TopResponse,
+  TopResponseSchema,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { printRefresh, protoJson } from './common/format.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const TOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'top',
     targetsOneReplica: () => true,
-    helpSummary: 'Show the busiest networks and torrents, refreshed every second until Ctrl-C.',
+    summary: 'Show the busiest networks and torrents, refreshed every second until Ctrl-C.',
     options: [['--once', 'Print once and exit.']],
     run: runTop,
   },
@@ -26,14 +31,13 @@ const TRAFFIC_ACTION_LABELS: Readonly<Record<Action, string>> = {
   [Action.DENIED]: 'denied',
 }
 
-async function runTop({ client, wantsJson, options, print }: CtlContext): Promise<undefined> {
+async function runTop(context: CtlContext): Promise<void> {
+  const { client, options, printResult } = context
   for (;;) {
     const response = await client.top({})
-    const clear = process.stdout.isTTY && options.once !== true ? '\u001b[H\u001b[2J' : ''
-    print(
-      wantsJson ? formatProtoJson('top', response, options.once === true) : clear + formatTopTable(response),
-    )
-    if (options.once === true) return
+    const [value, table] = [protoJson(TopResponseSchema, response), formatTopTable(response)]
+    if (options.once === true) return printResult(value, table)
+    printRefresh(context, value, table)
     await wait(REFRESH_INTERVAL_MS)
   }
 }

@@ -2,14 +2,15 @@
 // that responds, and tries the next only if a replica is unreachable or unavailable. Errors are converted to
 // messages with a cause and a suggested fix.
 
-import type { AgentOptions } from 'node:https'
 import { type Client, Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
-import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { FAILURE, TEMPORARY } from '@skep/cli/exit-codes.ts'
+import type { Invocation } from '@skep/cli/subcommand.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { bearerInterceptor } from '../ctl/common/client.ts'
+import { CallError, connectionFailure } from '../ctl/common/connection.ts'
 import { networkErrorCode } from '../ctl/common/failover.ts'
-import { explainTlsError } from '../ctl/common/tls-options.ts'
+import type { TrackerConnection } from './connection-options.ts'
 
 export type TrackerClient = Client<typeof Tracker>
 /**
@@ -20,24 +21,8 @@ const CALL_TIMEOUT_BEFORE_FAILOVER_MS = 8000
 /** Idle timeout for streams. The server sends a keepalive message every 15 s. */
 const STREAM_IDLE_TIMEOUT_MS = 40_000
 
-/** A failed or rejected call, with the message to print and the process exit code. */
-export class CallError extends Error {
-  readonly exitCode: number
-  readonly connectCode: Code
-  constructor(message: string, exitCode: number, code: Code) {
-    super(message)
-    this.exitCode = exitCode
-    this.connectCode = code
-  }
-}
-
-export type TrackerApiTarget = {
-  readonly baseUrls: readonly string[]
-  /** Base URLs that are tried after `baseUrls`. */
-  readonly fallbackUrls?: readonly string[]
-  /** TLS trust options for HTTPS. */
-  readonly tlsOptions?: AgentOptions | null
-}
+/** What a `skep swarms` subcommand receives. `signal` aborts when the user interrupts a watch. */
+export type SwarmsContext = Invocation & { readonly service: FailoverClient; readonly signal: AbortSignal }
 
 export class FailoverClient {
   private readonly endpoints: readonly { readonly url: string; readonly client: TrackerClient }[]
@@ -49,7 +34,7 @@ export class FailoverClient {
    * empty, calls are unauthenticated.
    */
   constructor(
-    { baseUrls: selected, fallbackUrls = [], tlsOptions = null }: TrackerApiTarget,
+    { baseUrls: selected, fallbackUrls, tlsOptions }: TrackerConnection,
     tokens: readonly string[] = [],
   ) {
     const baseUrls = [...selected, ...fallbackUrls]
@@ -147,16 +132,9 @@ const TRANSIENT_ERROR_CODES: readonly Code[] = [
 /** Converts a `ConnectError` to a `CallError`. Any other error is a bug and is rethrown. */
 function toCallError(error: unknown, url: string): CallError {
   if (!(error instanceof ConnectError)) throw error
-  const reason = networkErrorCode(error)
-  if (reason !== null)
-    return new CallError(
-      `cannot connect to ${url} (${reason}). Check that the tracker is running, or set --http HOST:PORT`,
-      UNAVAILABLE,
-      Code.Unavailable,
-    )
+  const failure = connectionFailure(error, url, '--http HOST:PORT')
+  if (failure !== null) return failure
   const { code, rawMessage } = error
-  const tlsProblem = explainTlsError(error.cause)
-  if (tlsProblem !== null) return new CallError(`${url} ${tlsProblem}`, FAILURE, code)
   if (rawMessage === 'HTTP 307')
     return new CallError(`${url} requires TLS; select the CA to trust with --ca`, FAILURE, code)
   if (code === Code.Unimplemented || (code === Code.Unknown && /^HTTP /.test(rawMessage)))

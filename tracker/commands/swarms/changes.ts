@@ -3,9 +3,8 @@
 
 import { once } from 'node:events'
 import { printErrorLines } from '@skep/cli/errors.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
 import type { WatchSwarmsResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { peerJson, swarmJson, toHex } from './json.ts'
+import { peerJson, swarmJson } from './json.ts'
 import type { SwarmWatchEvent } from './watch.ts'
 
 /**
@@ -21,23 +20,27 @@ export function watchResponseToJsonChanges({
 }: Omit<WatchSwarmsResponse, '$typeName'>): object[] {
   return [
     ...(reset ? [{ change: 'reset' }] : []),
-    ...gone.map((infoHash) => ({ change: 'removed', infoHash: toHex(infoHash) })),
+    ...gone.map((infoHash) => ({ change: 'removed', infoHash: infoHash.toHex() })),
     ...swarms.map((swarm) => ({ change: 'swarm', ...swarmJson(swarm) })),
     ...peers.map((swarmPeers) => ({
       change: 'peers',
-      infoHash: toHex(swarmPeers.infoHash),
+      infoHash: swarmPeers.infoHash.toHex(),
       peers: swarmPeers.peers.map(peerJson),
       moreCount: swarmPeers.moreCount,
     })),
   ]
 }
 
-export async function printChangesAsJsonLines(events: AsyncIterable<SwarmWatchEvent>): Promise<number> {
+export async function printChangesAsJsonLines(events: AsyncIterable<SwarmWatchEvent>): Promise<void> {
   for await (const event of events) {
     if (event.kind === 'disconnected') printErrorLines(`${event.reason}; retrying`)
     else
       for (const change of watchResponseToJsonChanges(event.message))
-        if (!process.stdout.write(`${JSON.stringify(change)}\n`)) await once(process.stdout, 'drain')
+        await writeToStdout(`${JSON.stringify(change)}\n`)
   }
-  return OK
+}
+
+/** Writes to standard output, respecting backpressure. */
+export async function writeToStdout(text: string): Promise<void> {
+  if (!process.stdout.write(text)) await once(process.stdout, 'drain')
 }

@@ -2,8 +2,6 @@
 
 import type { ListedSwarm, Publication, SwarmPeer } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 
-export const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
-
 type SwarmSummary = Pick<ListedSwarm, 'infoHash' | 'seeders' | 'leechers' | 'completed'> & {
   readonly publication?: Publication | undefined
 }
@@ -19,7 +17,7 @@ export const swarmJson = ({
   completed,
   publication: metadata,
 }: SwarmSummary): object => ({
-  infoHash: toHex(infoHash),
+  infoHash: infoHash.toHex(),
   name: metadata?.name ?? null,
   ...(metadata === undefined
     ? {}
@@ -36,7 +34,7 @@ export const swarmJson = ({
 })
 
 export const peerJson = (peer: SwarmPeer): object => ({
-  peerId: peer.peerId.length === 0 ? null : toHex(peer.peerId),
+  peerId: peer.peerId.length === 0 ? null : peer.peerId.toHex(),
   address: peer.address || null,
   port: peer.port,
   seeder: peer.seeder,

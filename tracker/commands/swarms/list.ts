@@ -1,36 +1,25 @@
 // Implements `skep swarms list`. Prints swarms page by page, holding only one page in memory. In watch mode
 // it shows a live table on a terminal and prints JSON lines otherwise.
 
-import { once } from 'node:events'
-import { OK } from '@skep/cli/exit-codes.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { outputWidth } from '@skep/cli/terminal/table.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { ListSwarmsRequest_Order as ByOrder } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import type { FailoverClient } from './api-client.ts'
-import { printChangesAsJsonLines } from './changes.ts'
+import type { SwarmsContext } from './api-client.ts'
+import { writeToStdout } from './changes.ts'
 import { swarmJson } from './json.ts'
 import { swarmTableFormatter } from './rows.ts'
-import { runLiveSwarmScreen } from './screen.ts'
+import { showLiveSwarms } from './screen.ts'
 import { watchSwarmsWithRetry } from './watch.ts'
 
 export const SORT_KEYS = ['seeders', 'leechers', 'name', 'age'] as const
 const MAX_PAGE_SIZE = 1000
 
-export type ListOptions = {
-  readonly filter?: string
-  readonly sort?: (typeof SORT_KEYS)[number]
-  readonly reverse?: true
-  readonly limit?: number
-  readonly json?: true
-}
-
 /** Prints the swarms as a table or a JSON array. Rejects with `CallError`, possibly after partial output. */
-export async function listSwarms(service: FailoverClient, options: ListOptions): Promise<number> {
+export async function listSwarms({ service, options }: SwarmsContext): Promise<void> {
   const { filter = '', sort, reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
-  const order = sort === undefined ? ByOrder.ORDER_UNSPECIFIED : ByOrder[sort]
-  const { headerLine, formatRow } = swarmTableFormatter(
-    process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY,
-  )
+  const order = sort === undefined ? ByOrder.ORDER_UNSPECIFIED : ByOrder[sort as keyof typeof ByOrder]
+  const { headerLine, formatRow } = swarmTableFormatter(outputWidth())
   let started = false
   let printedCount = 0
   let total = 0
@@ -55,29 +44,17 @@ export async function listSwarms(service: FailoverClient, options: ListOptions):
   await writeToStdout(
     json ? `${printedCount === 0 ? '[' : '\n'}]\n` : `${formatListSummary(printedCount, total, filter)}\n`,
   )
-  return OK
 }
 
 const formatListSummary = (printedCount: number, total: number, filter: string): string =>
   `${printedCount < total ? `${printedCount.toLocaleString('en')} of ` : ''}${formatCount(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
 
-/** Writes to standard output, respecting backpressure. */
-async function writeToStdout(text: string): Promise<void> {
-  if (!process.stdout.write(text)) await once(process.stdout, 'drain')
-}
-
 /** Watches the swarm list until `signal` aborts. Rejects with `CallError`. */
-export async function watchSwarmList(
-  service: FailoverClient,
-  options: ListOptions,
-  signal: AbortSignal,
-): Promise<number> {
-  const { filter = '', sort = 'size', reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
-  const events = watchSwarmsWithRetry(service, { filter }, signal)
-  if (json || !process.stdout.isTTY) return await printChangesAsJsonLines(events)
-  return await runLiveSwarmScreen(
-    events,
-    () => service.activeBaseUrl,
+export async function watchSwarmList(context: SwarmsContext): Promise<void> {
+  const { filter = '', sort = 'size', reverse = false, limit = Number.POSITIVE_INFINITY } = context.options
+  await showLiveSwarms(
+    context,
+    watchSwarmsWithRetry(context.service, { filter }, context.signal),
     (state, columns, rows) => {
       const { headerLine, formatRow } = swarmTableFormatter(columns)
       const swarms = state.sortedSwarms(sort, reverse, Math.min(limit, rows - 2))

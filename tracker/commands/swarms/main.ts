@@ -2,13 +2,17 @@
 // read-only token. Output is a table, or JSON with `--json`.
 
 import { Code } from '@connectrpc/connect'
-import { type Command, integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
-import { printErrorLines } from '@skep/cli/errors.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
+import { parseChoice } from '@skep/cli/arguments.ts'
+import { type Command, ExitError, integerArgumentParser, newCommand } from '@skep/cli/command.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
-import { CallError } from './api-client.ts'
-import { addConnectionFlags, authenticatedClient, connectionOptionsOf } from './connection-options.ts'
-import { type ListOptions, listSwarms, SORT_KEYS, watchSwarmList } from './list.ts'
+import type { Subcommand } from '@skep/cli/subcommand.ts'
+import { createInvocation, runSubcommands } from '@skep/cli/subcommand.ts'
+import { deriveSwarmListingToken } from '../../admin/keys/network-key.ts'
+import { CallError } from '../ctl/common/connection.ts'
+import type { SwarmsContext } from './api-client.ts'
+import { FailoverClient } from './api-client.ts'
+import { addConnectionFlags, trackerConnectionOf } from './connection-options.ts'
+import { listSwarms, SORT_KEYS, watchSwarmList } from './list.ts'
 import { showSwarm } from './show.ts'
 
 /** Subcommands and flags for shell completion. */
@@ -17,83 +21,59 @@ export const SWARMS_SHELL_COMPLETIONS = [
   ...['--http', '--token-file', '--data-dir'],
 ]
 
-export async function swarmsCommand(args: string[]): Promise<number> {
-  let code = OK
-  const program = newCommand(
-    'skep swarms',
-    'List, inspect and watch swarms. Requires a token or the network key.',
+const WATCH_OPTION = [
+  '--watch',
+  'Keep showing changes until Ctrl-C. With --json, print one line per change.',
+] as const
+
+const SUBCOMMANDS: readonly Subcommand<SwarmsContext>[] = [
+  {
+    name: 'list',
+    summary: 'List swarms with their names, sizes and peer counts, largest first.',
+    options: [
+      [
+        '--filter <text>',
+        'List only swarms whose name contains this text or whose info-hash starts with it.',
+      ],
+      [
+        '--sort <order>',
+        `Sort by ${SORT_KEYS.join(', ')}. Default: the total number of peers.`,
+        (text) => parseChoice('--sort', text, SORT_KEYS),
+      ],
+      ['--reverse', 'Reverse the sort order.'],
+      ['--limit <count>', 'Maximum number of swarms to list.', integerArgumentParser(1)],
+      WATCH_OPTION,
+    ],
+    run: (context) => (context.options.watch ? watchSwarmList(context) : listSwarms(context)),
+  },
+  {
+    name: 'show',
+    summary: 'Show one swarm with its published metadata and its peers.',
+    args: [['<info-hash>', 'hex, base32, a magnet link or a unique hex prefix']],
+    options: [WATCH_OPTION],
+    run: showSwarm,
+  },
+]
+
+export const swarmsCommand = (args: string[]): Promise<number> =>
+  runSubcommands(
+    newCommand('skep swarms', 'List, inspect and watch swarms. Requires a token or the network key.'),
+    SUBCOMMANDS,
+    args,
+    (command) => addConnectionFlags(command),
+    runSubcommand,
   )
-  program.usage('[options] <command>').enablePositionalOptions(false)
-  const list = addSwarmsSubcommand(
-    program,
-    'list',
-    'List swarms with their names, sizes and peer counts, largest first.',
-  )
-    .option(
-      '--filter <text>',
-      'List only swarms whose name contains this text or whose info-hash starts with it.',
-    )
-    .option(
-      '--sort <order>',
-      `Sort by ${SORT_KEYS.join(', ')}. Default: the total number of peers.`,
-      parseSortKey,
-    )
-    .option('--reverse', 'Reverse the sort order.')
-    .option('--limit <count>', 'Maximum number of swarms to list.', integerArgumentParser(1))
-  list.action(async () => {
-    code = await runWithClient(list, (service, signal) => {
-      const options = list.opts<ListOptions & { watch?: true }>()
-      return options.watch === true ? watchSwarmList(service, options, signal) : listSwarms(service, options)
-    })
-  })
-  const show = addSwarmsSubcommand(
-    program,
-    'show',
-    'Show one swarm with its published metadata and its peers.',
-  ).argument('<info-hash>', 'hex, base32, a magnet link or a unique hex prefix')
-  show.action(async (infoHash: string) => {
-    code = await runWithClient(show, (service, signal) => showSwarm(service, infoHash, show.opts(), signal))
-  })
-  await program.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
-  return code
-}
 
-const addSwarmsSubcommand = (program: Command, name: string, summary: string): Command =>
-  addConnectionFlags(program.command(name).description(summary))
-    .option('--watch', 'Keep showing changes until Ctrl-C.')
-    .option('--json', 'Print JSON instead of a table. With --watch, print one line per change.')
-    .exitOverride()
-    .configureOutput({ outputError: () => {} })
-    .showSuggestionAfterError(true)
-    .allowExcessArguments(false)
-
-type SwarmsSubcommandHandler = (
-  service: Awaited<ReturnType<typeof authenticatedClient>>,
-  signal: AbortSignal,
-) => Promise<number>
-
-async function runWithClient(command: Command, call: SwarmsSubcommandHandler): Promise<number> {
-  const connection = connectionOptionsOf(command, process.env)
+async function runSubcommand(subcommand: Subcommand<SwarmsContext>, command: Command, args: string[]) {
+  const options = command.opts()
+  const connection = trackerConnectionOf(command)
+  const service = new FailoverClient(connection, await connection.loadTokens(deriveSwarmListingToken))
+  // Only `--watch` catches process signals, so that it can exit cleanly.
+  const signal = options.watch ? catchSignals().startupSignal : new AbortController().signal
   try {
-    // This abort signal never fires. Only `--watch` catches process signals, so that it can exit cleanly.
-    const { signal } = new AbortController()
-    return await call(
-      await authenticatedClient(connection, 'read'),
-      command.opts().watch ? catchSignals().startupSignal : signal,
-    )
+    return await subcommand.run({ ...createInvocation(options), service, signal }, ...args)
   } catch (error) {
-    if (!(error instanceof CallError)) throw error
-    const tokenRejected = error.connectCode === Code.Unauthenticated && !error.message.startsWith('no token')
-    printErrorLines(
-      tokenRejected
-        ? `${error.message}. The token is from ${connection.tokenSourceDescription}`
-        : error.message,
-    )
-    return error.exitCode
+    if (!(error instanceof CallError) || error.connectCode !== Code.Unauthenticated) throw error
+    throw new ExitError(`${service.activeBaseUrl} ${connection.rejectionAdvice}`)
   }
-}
-
-function parseSortKey(text: string): string {
-  if (SORT_KEYS.includes(text as (typeof SORT_KEYS)[number])) return text
-  throw new UsageError(`--sort must be one of ${SORT_KEYS.join(', ')}, not "${text}"`)
 }

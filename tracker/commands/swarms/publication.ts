@@ -13,7 +13,6 @@ import type {
   PublishResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
-import { toHex } from './json.ts'
 
 const SKEP_VERSION: string = JSON.parse(
   readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'),
@@ -82,7 +81,7 @@ export function formatPublishResult(
       ]
   return {
     summaryText: summary.join('\n'),
-    swarmCountsLine: `  info-hash ${toHex(request.infoHash)}: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
+    swarmCountsLine: `  info-hash ${request.infoHash.toHex()}: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
     seederLine: `  Registered as a seeder at ${externalAddress} port ${request.port}`,
   }
 }

@@ -1,27 +1,32 @@
 // Live terminal view of watched swarms.
 
-import { OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import type { SwarmsContext } from './api-client.ts'
+import { printChangesAsJsonLines } from './changes.ts'
 import { WatchedSwarms } from './swarm-state.ts'
 import type { SwarmWatchEvent } from './watch.ts'
 
 /**
  * Redraws the screen until the event stream ends. `lines` must not return lines wider than `columns`. The
- * last row shows the tracker's URL or the connection error.
+ * last row shows the tracker's URL or the connection error. Without a terminal, prints JSON lines instead.
  */
-export async function runLiveSwarmScreen(
+export async function showLiveSwarms(
+  { service, json }: SwarmsContext,
   events: AsyncIterable<SwarmWatchEvent>,
-  source: () => string,
+
   lines: (state: WatchedSwarms, columns: number, rows: number) => readonly string[],
-): Promise<number> {
+): Promise<void> {
+  if (json || !process.stdout.isTTY) return await printChangesAsJsonLines(events)
   const state = new WatchedSwarms()
   let connectionError = ''
   const screen = new LiveScreen(process.stdout, (columns, rows) => [
     ...lines(state, columns, rows - 1).slice(0, rows - 1),
     truncateToColumns(
       sanitizeForTerminal(
-        connectionError === '' ? `${source()}; press Ctrl-C to exit` : `${connectionError}; retrying`,
+        connectionError === ''
+          ? `${service.activeBaseUrl}; press Ctrl-C to exit`
+          : `${connectionError}; retrying`,
       ),
       columns,
     ),
@@ -34,5 +39,4 @@ export async function runLiveSwarmScreen(
   } finally {
     screen.close()
   }
-  return OK
 }

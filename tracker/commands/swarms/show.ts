@@ -1,64 +1,51 @@
 // Implements `skep swarms show`, which prints one swarm with its peers, once or live. An ambiguous info hash
 // prefix is an error.
 
-import { Code } from '@connectrpc/connect'
-import { UsageError } from '@skep/cli/command.ts'
-import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
+import { ExitError, UsageError } from '@skep/cli/command.ts'
 import { truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
-import { CallError, type FailoverClient } from './api-client.ts'
-import { printChangesAsJsonLines } from './changes.ts'
-import { peerJson, swarmJson, toHex } from './json.ts'
+import type { FailoverClient, SwarmsContext } from './api-client.ts'
+import { peerJson, swarmJson } from './json.ts'
 import { formatSwarmDetails } from './rows.ts'
-import { runLiveSwarmScreen } from './screen.ts'
+import { showLiveSwarms } from './screen.ts'
 import { WatchedSwarms } from './swarm-state.ts'
 import { watchSwarmsWithRetry } from './watch.ts'
 
 /** Maximum number of swarms that are fetched to resolve an info hash prefix. */
 const MAX_PREFIX_MATCHES = 100
 
-/** Prints the swarm and returns the exit code. Rejects with `CallError`. */
-export async function showSwarm(
-  service: FailoverClient,
-  entry: string,
-  { json, watch: live }: { readonly json?: true; readonly watch?: true },
-  signal: AbortSignal,
-): Promise<number> {
+/** Prints the swarm. Rejects with `ExitError`. */
+export async function showSwarm(context: SwarmsContext, entry: string): Promise<void> {
+  const { service, options, printResult, signal } = context
   const digits = readInfoHash(entry) ?? (await resolveInfoHashPrefix(service, entry))
   const events = watchSwarmsWithRetry(
     service,
-    { infoHashes: [Uint8Array.from(Buffer.from(digits, 'hex'))], peers: true },
+    { infoHashes: [Uint8Array.fromHex(digits)], peers: true },
     signal,
   )
-  if (live && (json || !process.stdout.isTTY)) return await printChangesAsJsonLines(events)
-  if (live)
-    return await runLiveSwarmScreen(
-      events,
-      () => service.activeBaseUrl,
-      (state, columns) => {
-        const swarm = state.swarmsByInfoHash.get(digits)
-        const text =
-          swarm === undefined
-            ? `No swarm ${digits}`
-            : formatSwarmDetails(swarm, state.peersByInfoHash.get(digits))
-        return text.split('\n').map((line) => truncateToColumns(line, columns))
-      },
-    )
+  if (options.watch)
+    return await showLiveSwarms(context, events, (state, columns) => {
+      const swarm = state.swarmsByInfoHash.get(digits)
+      const text =
+        swarm === undefined
+          ? `No swarm ${digits}`
+          : formatSwarmDetails(swarm, state.peersByInfoHash.get(digits))
+      return text.split('\n').map((line) => truncateToColumns(line, columns))
+    })
   const state = new WatchedSwarms()
   for await (const event of events) {
-    if (event.kind === 'disconnected') throw new CallError(event.reason, FAILURE, Code.Unavailable)
+    if (event.kind === 'disconnected') throw new ExitError(event.reason)
     if (state.applyAndCheckUpdateComplete(event.message)) break
   }
   const swarm = state.swarmsByInfoHash.get(digits)
-  if (swarm === undefined) throw new CallError(`there is no swarm ${digits}`, FAILURE, Code.NotFound)
+  if (swarm === undefined) throw new ExitError(`there is no swarm ${digits}`)
   const swarmPeers = state.peersByInfoHash.get(digits)
   const details = {
     ...swarmJson(swarm),
     peers: swarmPeers?.peers.map(peerJson) ?? [],
     moreCount: swarmPeers?.moreCount ?? 0,
   }
-  process.stdout.write(`${json ? JSON.stringify(details, null, 2) : formatSwarmDetails(swarm, swarmPeers)}\n`)
-  return OK
+  printResult(details, formatSwarmDetails(swarm, swarmPeers))
 }
 
 /** Returns the one info hash that starts with `prefix`. Narrow terminals show only such prefixes. */
@@ -71,13 +58,11 @@ async function resolveInfoHashPrefix(service: FailoverClient, prefix: string): P
   const { swarms } = await service.call((client) =>
     client.listSwarms({ filter, pageSize: MAX_PREFIX_MATCHES }),
   )
-  const found = swarms.map(({ infoHash }) => toHex(infoHash)).filter((digits) => digits.startsWith(filter))
+  const found = swarms.map(({ infoHash }) => infoHash.toHex()).filter((digits) => digits.startsWith(filter))
   if (found.length === 1) return found[0]!
-  throw new CallError(
+  throw new ExitError(
     found.length === 0
       ? `no info-hash starts with ${filter}`
       : `${found.length} info-hashes start with ${filter}; give more digits`,
-    FAILURE,
-    Code.NotFound,
   )
 }

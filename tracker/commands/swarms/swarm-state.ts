@@ -5,7 +5,6 @@ import type {
   SwarmPeers,
   WatchSwarmsResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { toHex } from './json.ts'
 
 export type SwarmSortOrder = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
 
@@ -24,11 +23,11 @@ export class WatchedSwarms {
     if (reset) this.clear()
     // Apply removals first, because the same message may add a removed swarm again.
     for (const infoHash of gone) {
-      this.swarmsByInfoHash.delete(toHex(infoHash))
-      this.peersByInfoHash.delete(toHex(infoHash))
+      this.swarmsByInfoHash.delete(infoHash.toHex())
+      this.peersByInfoHash.delete(infoHash.toHex())
     }
-    for (const swarm of swarms) this.swarmsByInfoHash.set(toHex(swarm.infoHash), swarm)
-    for (const swarmPeers of peers) this.peersByInfoHash.set(toHex(swarmPeers.infoHash), swarmPeers)
+    for (const swarm of swarms) this.swarmsByInfoHash.set(swarm.infoHash.toHex(), swarm)
+    for (const swarmPeers of peers) this.peersByInfoHash.set(swarmPeers.infoHash.toHex(), swarmPeers)
     return !more
   }
 

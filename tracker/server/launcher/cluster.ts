@@ -7,14 +7,14 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { type Command, Flag, UsageError } from '@skep/cli/command.ts'
+import { type Command, ExitError, Flag, UsageError } from '@skep/cli/command.ts'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { catchSignals, type Signals } from '@skep/cli/signals.ts'
 import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
-import { DataDirError, prepareDataDir } from '../../admin/keys/data-dir.ts'
-import { NetworkKeyError, readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
+import { prepareDataDir } from '../../admin/keys/data-dir.ts'
+import { readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
 import type { ResolvedTrackerConfig } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { forceExitIfFileReadHangs } from '../startup/exit.ts'
@@ -93,7 +93,7 @@ export async function runCluster(
     prepareDataDir(config.dataDir)
     keyFile = (await readOrGenerateNetworkKey(config.dataDir, config.networkKeyFile)).path
   } catch (error) {
-    if (!(error instanceof DataDirError || error instanceof NetworkKeyError)) throw error
+    if (!(error instanceof ExitError)) throw error
     printErrorLines(error.message)
     return await forceExitIfFileReadHangs(error.exitCode)
   }

@@ -1,15 +1,12 @@
 // Entry points of `skep tracker` and `skep start`. They read the configuration, run a replica until a signal
 // or stop request, and turn every failure into a log message and an exit code.
 
-import { newCommand } from '@skep/cli/command.ts'
+import { ExitError, newCommand } from '@skep/cli/command.ts'
 import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { catchSignals, ForcedExitError, type Signals } from '@skep/cli/signals.ts'
-import { CertificateError } from '@skep/cli/tls/certificates.ts'
-import { InvalidListError } from '../../admin/access/lists.ts'
-import { DataDirError } from '../../admin/keys/data-dir.ts'
-import { NetworkKeyError, networkKeyPath } from '../../admin/keys/network-key.ts'
+import { networkKeyPath } from '../../admin/keys/network-key.ts'
 import { OverridableConfig, readOverrides } from '../../config/overrides.ts'
 import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
 import type { TrackerConfig } from '../../config/types.ts'
@@ -235,12 +232,7 @@ function logFatalAndGetExitCode(error: unknown, config: TrackerConfig, log: Logg
     log.fatal(error.message)
     return UNAVAILABLE
   }
-  if (
-    error instanceof DataDirError ||
-    error instanceof InvalidListError ||
-    error instanceof NetworkKeyError ||
-    error instanceof CertificateError
-  ) {
+  if (error instanceof ExitError) {
     log.fatal(error.message)
     return error.exitCode
   }

@@ -19,18 +19,18 @@ export const FEED_OPTIONS = [
   ['--follow', 'For feed: keep printing new transfers.'],
 ] as const
 
-export async function printTransferFeed(context: CtlContext): Promise<undefined> {
-  const { client, wantsJson, options, print, printToStderr } = context
+export async function printTransferFeed(context: CtlContext): Promise<void> {
+  const { client, json, options, print, printToStderr } = context
   let cursor = String(options.cursor ?? '')
   for (let hasPrinted = false; ; ) {
     const { transfers, nextCursor } = await client.readTransfers({ cursor })
     cursor = nextCursor
     if (transfers.length > 0) {
-      print(transfers.map(wantsJson ? formatJsonLine : formatTextLine).join('\n'))
+      print(transfers.map(json ? formatJsonLine : formatTextLine).join('\n'))
       hasPrinted = true
     } else if (options.follow === true) await sleep(POLL_INTERVAL_MS)
     else {
-      if (!wantsJson && !hasPrinted) printToStderr(`no new transfers; resume with --cursor ${cursor}`)
+      if (!json && !hasPrinted) printToStderr(`no new transfers; resume with --cursor ${cursor}`)
       return
     }
   }

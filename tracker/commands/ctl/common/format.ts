@@ -1,55 +1,26 @@
 // Output formatting for `skep ctl`: text tables and JSON.
 
-import { type JsonValue, toJson as messageToJson } from '@bufbuild/protobuf'
+import { type DescMessage, type MessageShape, toJson } from '@bufbuild/protobuf'
 import { formatMilliseconds } from '@skep/cli/options/values.ts'
+import type { Invocation } from '@skep/cli/subcommand.ts'
+import { formatColumns } from '@skep/cli/terminal/table.ts'
 import { formatCount, formatNumber, formatRounded, formatSize } from '@skep/wire/format.ts'
 import {
   AllowPrivateIps,
-  ChangeAccessResponseSchema,
-  EventsResponseSchema,
   type Member,
   PasskeyMode,
   Publishers,
-  RaftSchema,
   Role,
   type Settings,
-  SettingsSchema,
-  SnapshotResponseSchema,
   State,
   type StatusResponse,
-  StatusResponseSchema,
-  TopResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
 import { announcePortsOf, clusterAnnounceTiers } from './endpoints.ts'
 
-const PROTO_SCHEMAS_BY_OUTPUT_KIND = {
-  status: StatusResponseSchema,
-  raft: RaftSchema,
-  event: EventsResponseSchema,
-  settings: SettingsSchema,
-  access: ChangeAccessResponseSchema,
-  snapshot: SnapshotResponseSchema,
-  top: TopResponseSchema,
-} as const
-
-/** Formats a message as protobuf JSON, in which 64-bit numbers are strings and enums are names. */
-export function formatProtoJson(
-  kind: keyof typeof PROTO_SCHEMAS_BY_OUTPUT_KIND,
-  message: object,
-  indented = true,
-): string {
-  const value: JsonValue = messageToJson(PROTO_SCHEMAS_BY_OUTPUT_KIND[kind], message as never, {
-    alwaysEmitImplicit: true,
-  })
-  return JSON.stringify(value, null, indented ? 2 : 0)
-}
-
-/** Formats name-value rows with the values aligned. */
-function formatKeyValueTable(rows: readonly (readonly [string, string])[]): string {
-  const width = Math.max(...rows.map(([name]) => name.length)) + 2
-  return rows.map(([name, value]) => `${name.padEnd(width)}${value}`).join('\n')
-}
+/** Returns a message as protobuf JSON, in which 64-bit numbers are strings and enums are names. */
+export const protoJson = <Schema extends DescMessage>(schema: Schema, message: MessageShape<Schema>) =>
+  toJson(schema, message, { alwaysEmitImplicit: true })
 
 export function formatStatusTable({
   name,
@@ -72,17 +43,17 @@ export function formatStatusTable({
   shard,
 }: StatusResponse): string {
   const share = (used = 0n, capacity = 0n): string => `${formatNumber(used)} of ${formatNumber(capacity)}`
-  const rows: [string, string][] = [
+  const rows = [
     [
       'replica',
       `${name}${formatMemberIdSuffix(raft?.members.find((m) => m.self))}, version ${version}, up ${formatMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
     ],
     ['state', `${State[state].toLowerCase()}${draining ? ', draining' : ''}`],
-    ...(notReady === '' || draining ? [] : [['not ready', notReady] as [string, string]]),
-    ...warnings.map((warning): [string, string] => ['warning', warning]),
+    ...(notReady === '' || draining ? [] : [['not ready', notReady]]),
+    ...warnings.map((warning) => ['warning', warning]),
   ]
   // Before bootstrap there is no Raft or table state to show.
-  if (bootstrapPendingReason !== '') return formatKeyValueTable(rows)
+  if (bootstrapPendingReason !== '') return formatColumns(rows)
   rows.push(
     [
       'raft',
@@ -99,7 +70,7 @@ export function formatStatusTable({
     ],
     ...(passkeys === PasskeyMode.UNSPECIFIED
       ? []
-      : [['passkeys', PASSKEY_MODE_DESCRIPTIONS[passkeys] ?? '?'] as [string, string]]),
+      : [['passkeys', PASSKEY_MODE_DESCRIPTIONS[passkeys] ?? '?']]),
     ['disk', `${formatSize(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are rejected' : ''}`],
     ['torrents', share(swarm?.torrents, swarm?.torrentsCapacity)],
     [
@@ -110,7 +81,7 @@ export function formatStatusTable({
       'responses',
       `${formatNumber(load?.responses ?? 0n)} in total, ${formatRounded(load?.responsesPerSecond ?? 0)} per second; announce interval ${formatMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
     ],
-    ...(raft?.members ?? []).map((member): [string, string] => [
+    ...(raft?.members ?? []).map((member) => [
       'member',
       [
         `${member.name || '?'}${formatMemberIdSuffix(member)}`,
@@ -119,10 +90,10 @@ export function formatStatusTable({
     ]),
     ...announceTierRows({ raft, publicUrls }, announcePortsOf({ udpPort, httpPort, httpsOnly })),
   )
-  return formatKeyValueTable(rows)
+  return formatColumns(rows)
 }
 
-function shardRows(shard: StatusResponse['shard']): [string, string][] {
+function shardRows(shard: StatusResponse['shard']): string[][] {
   if (shard === undefined) return []
   const moving = shard.pendingSlots === 0 ? '' : `, ${formatCount(shard.pendingSlots, 'slot')} still to move`
   return [
@@ -150,7 +121,7 @@ const formatMemberIdSuffix = (member: Member | undefined): string =>
 function announceTierRows(
   status: Pick<StatusResponse, 'raft' | 'publicUrls'>,
   ports: AnnouncePorts,
-): [string, string][] {
+): string[][] {
   // Older versions do not report their announce ports.
   if (status.raft === undefined || ports.udpPort === 0) return []
   const tiers = clusterAnnounceTiers(status, ports)
@@ -208,7 +179,7 @@ export function formatMembersTable({ raft, warnings }: StatusResponse): string {
     ])
   const name = (id: bigint): string => members.find((m) => m.id === id)?.name ?? String(id)
   const lines = [
-    formatColumns(MEMBER_COLUMN_TITLES, rows),
+    formatColumns([MEMBER_COLUMN_TITLES, ...rows]),
     ...members
       .filter((m) => m.replaces !== 0n)
       .map((m) => `${m.name} (member ${m.id}) replaces member ${m.replaces} once it has caught up.`),
@@ -226,25 +197,11 @@ export function formatMembersTable({ raft, warnings }: StatusResponse): string {
   return lines.join('\n')
 }
 
-/** Formats rows under a header, with each column as wide as its widest cell. */
-export function formatColumns(head: readonly string[], rows: readonly (readonly string[])[]): string {
-  const lines = [head, ...rows]
-  const widths = head.map((_, i) => lines.reduce((max, row) => Math.max(max, row[i]!.length), 0) + 2)
-  return lines
-    .map((row) =>
-      row
-        .map((cell, i) => cell.padEnd(widths[i]!))
-        .join('')
-        .trimEnd(),
-    )
-    .join('\n')
-}
-
 const formatTransferProgress = (bytes: bigint, total: bigint): string =>
   total === 0n ? formatSize(bytes) : `${Math.floor(Number((bytes * 100n) / total))} % of ${formatSize(total)}`
 
 export function formatSettingsTable(settings: Settings): string {
-  return formatKeyValueTable([
+  return formatColumns([
     ['interval', formatMilliseconds(settings.intervalSeconds * 1000)],
     ['interval-max', formatMilliseconds(settings.intervalMaxSeconds * 1000)],
     ['numwant-default', String(settings.numwantDefault)],
@@ -254,3 +211,7 @@ export function formatSettingsTable(settings: Settings): string {
     ['passkeys', PasskeyMode[settings.passkeys]?.toLowerCase() ?? '-'],
   ])
 }
+
+/** Prints one update of a live view: a line of JSON, or text that replaces the terminal's contents. */
+export const printRefresh = ({ json, print }: Invocation, value: unknown, text: string): void =>
+  print(json ? JSON.stringify(value) : `${process.stdout.isTTY ? '\u001b[H\u001b[2J' : ''}${text}`)

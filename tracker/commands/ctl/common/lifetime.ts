@@ -1,7 +1,7 @@
 // Parses and formats the lifetimes of passkeys, client keys and tokens.
 
-import { UsageError } from '@skep/cli/command.ts'
-import { formatMilliseconds, parseMilliseconds } from '@skep/cli/options/values.ts'
+import { durationBetween, parseArgument } from '@skep/cli/arguments.ts'
+import { formatRoughDuration } from '@skep/cli/options/values.ts'
 
 export const EXPIRES_OPTION = ['--expires <duration>', 'For add: lifetime, such as 30d or 12h.'] as const
 
@@ -10,13 +10,9 @@ const DAY_MS = 86_400_000
 const MAX_LIFETIME_DAYS = 10_000
 
 /** Returns `--expires` in seconds, or 0 (no expiry) if it is absent. Throws `UsageError`. */
-export function parseLifetimeSeconds(provided: unknown): bigint {
-  if (provided === undefined) return 0n
-  const ms = parseMilliseconds(String(provided))
-  if (ms === null || ms < 1000 || ms > MAX_LIFETIME_DAYS * DAY_MS)
-    throw new UsageError(
-      `--expires ${provided}: expected a duration from 1s to ${MAX_LIFETIME_DAYS}d, such as 12h or 30d`,
-    )
+export function parseLifetimeSeconds(text: string | undefined): bigint {
+  const ms =
+    parseArgument('--expires', text, durationBetween(1000, MAX_LIFETIME_DAYS * DAY_MS, '12h or 30d')) ?? 0
   return BigInt(Math.floor(ms / 1000))
 }
 
@@ -24,14 +20,8 @@ export function parseLifetimeSeconds(provided: unknown): bigint {
 export function formatExpiry(at: bigint, nowMs: number = Date.now()): string {
   if (at === 0n) return 'never'
   const leftMs = Number(at) * 1000 - nowMs
-  return leftMs <= 0 ? 'expired' : `in ${formatRoughDuration(leftMs)}`
+  return leftMs <= 0 ? 'expired' : `in ${formatRoughDuration(Math.max(1, Math.floor(leftMs / 1000)))}`
 }
-
-/** Formats a duration with only its two largest units. */
-const formatRoughDuration = (ms: number): string =>
-  (formatMilliseconds(Math.max(1000, Math.floor(ms / 1000) * 1000)).match(/\d+[a-z]+/g) ?? [])
-    .slice(0, 2)
-    .join('')
 
 /** Formats Unix seconds as RFC 3339. Returns null for 0, which means never. */
 export const unixSecondsToIsoTime = (at: bigint): string | null =>
@@ -43,4 +33,4 @@ export const formatLastSeen = ({
 }: {
   readonly seenSecondsAgo?: bigint | undefined
 }): string =>
-  seenSecondsAgo === undefined ? 'never' : `${formatRoughDuration(Number(seenSecondsAgo) * 1000)} ago`
+  seenSecondsAgo === undefined ? 'never' : `${formatRoughDuration(Math.max(1, Number(seenSecondsAgo)))} ago`

@@ -3,8 +3,9 @@
 
 import { readFile } from 'node:fs/promises'
 import { text as readStreamAsText } from 'node:stream/consumers'
+import { ExitError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
-import { FAILURE, IO } from '@skep/cli/exit-codes.ts'
+import { IO } from '@skep/cli/exit-codes.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
@@ -15,13 +16,14 @@ import type { CtlContext } from './subcommand.ts'
 
 const MAX_REPORTED_BAD_ROWS = 20
 
-/** Imports the CSV file, or standard input if `file` is `-`. Returns the exit code of a failure. */
-export async function importPasskeys(context: CtlContext, file: string): Promise<number | undefined> {
-  const { client, wantsJson, print, printToStderr } = context
+/** Imports the CSV file, or standard input if `file` is `-`. Rejects with `ExitError`. */
+export async function importPasskeys(context: CtlContext, file: string): Promise<void> {
+  const { client, printToStderr, printResult } = context
   const text = await (file === '-' ? readStreamAsText(process.stdin) : readFile(file, 'utf8')).catch(
-    (error: unknown) => printToStderr(`${file}: ${describeFileError(error)}`),
+    (error: unknown) => {
+      throw new ExitError(`${file}: ${describeFileError(error)}`, IO)
+    },
   )
-  if (text === undefined) return IO
   let rows = 0
   let badRows = 0
   for (const row of parsePasskeyCsv(text)) {
@@ -31,20 +33,17 @@ export async function importPasskeys(context: CtlContext, file: string): Promise
   }
   if (rows === 0 || badRows > 0) {
     const found = rows === 0 ? 'no rows of the form name,passkey' : formatCount(badRows, 'bad row')
-    printToStderr(`${file} has ${found}; nothing was imported`)
-    return FAILURE
+    throw new ExitError(`${file} has ${found}; nothing was imported`)
   }
   const { passkeys: mode } = await client.status({})
   const imported = await sendRows(client, parsePasskeyCsv(text) as Iterable<ImportRow>)
   const unchanged = rows - imported
-  if (wantsJson) print(JSON.stringify({ imported, unchanged }))
-  else
-    print(
-      `imported ${formatCount(imported, 'passkey')}${unchanged > 0 ? `; ${unchanged} already existed` : ''}`,
-    )
+  printResult(
+    { imported, unchanged },
+    `imported ${formatCount(imported, 'passkey')}${unchanged > 0 ? `; ${unchanged} already existed` : ''}`,
+  )
   if (mode === PasskeyMode.OFF)
     printToStderr('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
-  return
 }
 
 /** Sends the rows as one import. Returns the number of passkeys that it added. */

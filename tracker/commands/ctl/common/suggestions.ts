@@ -3,14 +3,12 @@
 import { Code, ConnectError } from '@connectrpc/connect'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 
-/** Appends the closest existing name to a NotFound error. Returns other errors unchanged. */
-export async function addClosestNameToNotFoundError(
-  error: unknown,
-  name: string,
-  all: () => Promise<readonly { readonly name: string }[]>,
-): Promise<unknown> {
-  if (!(error instanceof ConnectError) || error.code !== Code.NotFound) return error
-  const names = (await all()).map((each) => each.name)
-  const longer = names.filter((each) => each.startsWith(name))
-  return new ConnectError(`${error.rawMessage}${formatSuggestion(longer[0] ?? name, names)}`, error.code)
-}
+/** Returns a rejection handler that rethrows its error, with the closest existing name if it is NotFound. */
+export const suggestClosestName =
+  (name: string, all: () => Promise<readonly { readonly name: string }[]>) =>
+  async (error: unknown): Promise<never> => {
+    if (!(error instanceof ConnectError) || error.code !== Code.NotFound) throw error
+    const names = (await all()).map((each) => each.name)
+    const longer = names.filter((each) => each.startsWith(name))
+    throw new ConnectError(`${error.rawMessage}${formatSuggestion(longer[0] ?? name, names)}`, error.code)
+  }

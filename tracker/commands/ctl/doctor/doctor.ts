@@ -35,7 +35,7 @@ export const DOCTOR_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'doctor',
     targetsOneReplica: () => true,
-    helpSummary: 'Check this machine and the replica for problems.',
+    summary: 'Check this machine and the replica for problems.',
     runsWithoutNetworkKey: () => true,
     run: runDoctor,
   },
@@ -53,9 +53,9 @@ const DNS_LOOKUP_WARNING_MS = 1000
  */
 const MAX_PRIVATE_ANNOUNCE_FRACTION = 0.5
 
-async function runDoctor({ client, resolvedConfig, wantsJson, print }: CtlContext): Promise<number> {
-  const findings = await runChecks(resolvedConfig.config, client)
-  print(wantsJson ? JSON.stringify(findings, null, 2) : formatFindings(findings))
+async function runDoctor({ client, config, printResult }: CtlContext): Promise<number> {
+  const findings = await runChecks(config, client)
+  printResult(findings, formatFindings(findings))
   return findings.some(({ verdict }) => verdict === 'bad') ? FAILURE : OK
 }
 

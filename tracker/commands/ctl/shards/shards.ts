@@ -1,15 +1,14 @@
 // Implements `skep ctl shards`, which lists, adds, removes and rebalances shards. Any replica serves it.
 
 import { setTimeout as wait } from 'node:timers/promises'
-import { toJson } from '@bufbuild/protobuf'
-import { UsageError } from '@skep/cli/command.ts'
-import { FAILURE } from '@skep/cli/exit-codes.ts'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
+import { parseChoice } from '@skep/cli/arguments.ts'
+import { ExitError, UsageError } from '@skep/cli/command.ts'
+import { formatColumns } from '@skep/cli/terminal/table.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { formatCount, formatRounded } from '@skep/wire/format.ts'
 import * as proto from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { MAX_SHARDS } from '../../../shard/ring/ring.ts'
-import { formatColumns } from '../common/format.ts'
+import { protoJson } from '../common/format.ts'
 import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
 
 const { ShardPhase } = proto
@@ -28,8 +27,8 @@ const POLL_INTERVAL_MS = 500
 export const SHARDS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'shards',
-    helpSummary: 'List, add, remove or rebalance shards.',
-    positionalArgs: [
+    summary: 'List, add, remove or rebalance shards.',
+    args: [
       [
         '[action]',
         'list, slots, add SHARD..., remove SHARD..., rebalance, cancel or locate INFO-HASH',
@@ -51,28 +50,21 @@ export const SHARDS_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-async function runShards(
-  context: CtlContext,
-  action = 'list',
-  ...values: string[]
-): Promise<number | undefined> {
-  const { client, options, wantsJson, print } = context
+async function runShards(context: CtlContext, action = 'list', ...values: string[]): Promise<void> {
+  const { client, options, printResult } = context
   assertValidUsage(action, values, options)
   if (action === 'locate') return await locateTorrent(context, values[0]!)
   if (action !== 'list' && action !== 'slots')
     return await changeShards(context, action, values.map(parseShard))
   const list = await client.listShards({})
-  if (wantsJson) print(formatJson(proto.ListShardsResponseSchema, list))
-  else print(action === 'list' ? formatShardList(list) : formatSlotList(list))
-  return
+  printResult(
+    protoJson(proto.ListShardsResponseSchema, list),
+    action === 'list' ? formatShardList(list) : formatSlotList(list),
+  )
 }
 
 function assertValidUsage(action: string, values: readonly string[], options: CtlContext['options']): void {
-  const actions = Object.keys(OPTIONS_BY_ACTION)
-  if (!actions.includes(action))
-    throw new UsageError(
-      `shards ${action}: expected one of ${actions.join(', ')}${formatSuggestion(action, actions)}`,
-    )
+  parseChoice('shards', action, Object.keys(OPTIONS_BY_ACTION))
   for (const [flag, value] of Object.entries({
     wait: options.wait,
     force: options.force,
@@ -91,15 +83,8 @@ function parseShard(text: string): number {
   throw new UsageError(`${text} is not a shard number from 0 to ${MAX_SHARDS - 1}`)
 }
 
-const formatJson: (...args: Parameters<typeof toJson>) => string = (schema, message) =>
-  JSON.stringify(toJson(schema, message, { alwaysEmitImplicit: true }), null, 2)
-
-async function changeShards(
-  context: CtlContext,
-  action: string,
-  shards: number[],
-): Promise<number | undefined> {
-  const { client, options, wantsJson, print } = context
+async function changeShards(context: CtlContext, action: string, shards: number[]): Promise<void> {
+  const { client, options, json, print, printResult } = context
   const dryRun = options.dryRun === true
   const { moves } = await (action === 'add'
     ? client.addShards({ shards })
@@ -109,7 +94,7 @@ async function changeShards(
         ? client.rebalanceShards({ dryRun })
         : client.cancelMigrations({}))
   const verb = action === 'cancel' ? 'canceled the move of' : dryRun ? 'would move' : 'moving'
-  if (wantsJson) print(JSON.stringify({ moves: moves.map(({ from, to, slots }) => ({ from, to, slots })) }))
+  if (json) printResult({ moves: moves.map(({ from, to, slots }) => ({ from, to, slots })) })
   else if (action === 'cancel')
     print([...formatMoves(verb, moves), 'no slots move until the next rebalance, add or remove'].join('\n'))
   else print(moves.length === 0 ? 'no slots have to move' : formatMoves(verb, moves).join('\n'))
@@ -119,8 +104,8 @@ async function changeShards(
 }
 
 /** Waits until no slot has to move and the `removed` shards are gone. Fails if the plan is canceled. */
-async function waitForMoves(context: CtlContext, removed: readonly number[]): Promise<number | undefined> {
-  const { client, wantsJson, print, printToStderr } = context
+async function waitForMoves(context: CtlContext, removed: readonly number[]): Promise<void> {
+  const { client, json, print, printToStderr } = context
   for (let shownErrors = ''; ; await wait(POLL_INTERVAL_MS)) {
     const list = await client.listShards({})
     const remaining = list.shards.filter(
@@ -132,12 +117,10 @@ async function waitForMoves(context: CtlContext, removed: readonly number[]): Pr
       removed.length === 0
         ? list.pauseReason !== ''
         : remaining.some(({ phase }) => phase < ShardPhase.DRAINING)
-    if (isCanceled) {
-      printToStderr(`slots stopped moving: ${list.pauseReason || 'the removal was canceled'}`)
-      return FAILURE
-    }
+    if (isCanceled)
+      throw new ExitError(`slots stopped moving: ${list.pauseReason || 'the removal was canceled'}`)
     if (list.pendingSlots === 0 && list.migrations.length === 0 && remaining.length === 0) {
-      if (!wantsJson) print(formatShardList(list))
+      if (!json) print(formatShardList(list))
       return
     }
     const errors = formatShardErrors(list).join('\n')
@@ -146,13 +129,13 @@ async function waitForMoves(context: CtlContext, removed: readonly number[]): Pr
   }
 }
 
-async function locateTorrent({ client, wantsJson, print }: CtlContext, text: string): Promise<undefined> {
+async function locateTorrent({ client, json, print, printResult }: CtlContext, text: string): Promise<void> {
   const hex = readInfoHash(text)
   if (hex === null) throw new UsageError(`${text} is not an info-hash (40 hex digits) or a magnet link`)
   const location = await client.locateTorrent({ infoHash: Uint8Array.fromHex(hex) })
   const { slot, shard, movingTo, addresses } = location
   const moving = movingTo === undefined ? '' : `, moving to shard ${movingTo}`
-  if (wantsJson) print(formatJson(proto.LocateTorrentResponseSchema, location))
+  if (json) printResult(protoJson(proto.LocateTorrentResponseSchema, location))
   else if (slot === undefined) print('shard 0, the only shard')
   else print(`slot ${slot} on shard ${shard} (${addresses.join(', ')})${moving}`)
 }
@@ -198,25 +181,25 @@ function formatShardList(list: proto.ListShardsResponse): string {
     ...formatShardErrors(list),
   ]
   const torrents = list.topTorrents.map(({ infoHash, slot, shard, requestsPerSecond }) => [
-    Buffer.from(infoHash).toString('hex'),
+    infoHash.toHex(),
     String(slot),
     String(shard),
     formatRounded(requestsPerSecond),
   ])
   return [
-    formatColumns(head, list.shards.map(formatShardRow)),
+    formatColumns([head, ...list.shards.map(formatShardRow)]),
     ...(notes.length === 0 ? [] : [notes.join('\n')]),
     ...(torrents.length === 0
       ? []
-      : [formatColumns(['busiest torrents', 'slot', 'shard', 'announces/s'], torrents)]),
+      : [formatColumns([['busiest torrents', 'slot', 'shard', 'announces/s'], ...torrents])]),
   ].join('\n\n')
 }
 
 function formatSlotList({ slotOwners, slotRequestsPerSecond: rates }: proto.ListShardsResponse): string {
   if (rates.length === 0) return 'shard 0 is the only shard, so announces are not counted per slot'
   const busiestFirst = [...rates.keys()].sort((a, b) => rates[b]! - rates[a]!)
-  return formatColumns(
+  return formatColumns([
     ['slot', 'shard', 'announces/s'],
-    busiestFirst.map((slot) => [String(slot), String(slotOwners[slot]), formatRounded(rates[slot]!)]),
-  )
+    ...busiestFirst.map((slot) => [String(slot), String(slotOwners[slot]), formatRounded(rates[slot]!)]),
+  ])
 }

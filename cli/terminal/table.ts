@@ -1,0 +1,46 @@
+// Formats tables for a terminal.
+
+import { sanitizeForTerminal, truncateToColumns } from './screen.ts'
+
+/** Returns the width of standard output in columns, or Infinity if it is not a terminal. */
+export const outputWidth = (): number =>
+  process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
+
+/** Formats rows of equal length, with each column as wide as its widest cell. */
+export function formatColumns(rows: readonly (readonly string[])[]): string {
+  const widths = rows[0]!.map((_, i) => rows.reduce((max, row) => Math.max(max, row[i]!.length), 0) + 2)
+  return rows
+    .map((row) =>
+      row
+        .map((cell, i) => cell.padEnd(widths[i]!))
+        .join('')
+        .trimEnd(),
+    )
+    .join('\n')
+}
+
+export type Column<Row> = readonly [title: string, width: number, formatCell: (row: Row) => string]
+
+/**
+ * Returns the header and the row formatter of a table that is printed row by row. The columns are aligned to
+ * the right. The untrusted name follows them, so that it cannot break the alignment.
+ */
+export function fixedWidthTable<Row>(
+  columns: readonly Column<Row>[],
+  nameOf: (row: Row) => string,
+  maxWidth: number,
+) {
+  const line = (cells: readonly string[], name: string): string =>
+    truncateToColumns(`${cells.join('')}  ${sanitizeForTerminal(name)}`, maxWidth)
+  return {
+    headerLine: line(
+      columns.map(([title, width]) => title.padStart(width)),
+      'name',
+    ),
+    formatRow: (row: Row): string =>
+      line(
+        columns.map(([, width, formatCell]) => formatCell(row).padStart(width)),
+        nameOf(row),
+      ),
+  }
+}
