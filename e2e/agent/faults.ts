@@ -1,7 +1,6 @@
 // Scenarios with a fault in the middle of a download. A killed agent must resume where it stopped, as
 // measured by the seeder's upload counter. Killing the tracker cluster's leader must not slow the transfer.
 
-import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
@@ -59,7 +58,6 @@ const leaderKillScenario: Scenario = {
   name: "the cluster's leader killed",
   async run(fixture) {
     const folder = join(fixture.folder, 'cluster')
-    mkdirSync(folder)
     const replicas = new Replicas(folder, fixture.hosts.slice(2, 2 + REPLICA_COUNT), false, [
       '--interval',
       '1m',
@@ -69,7 +67,7 @@ const leaderKillScenario: Scenario = {
       await replicas.waitUntilServing(BOOTSTRAP_TIMEOUT_MS)
       const leader = (await replicas.leader())!
       const others = replicas.all.filter((one) => one !== leader)
-      const urls = [leader, ...others].map(({ slot }) => `udp://${slot.address}:${UDP_PORT}/announce`)
+      const urls = [leader, ...others].map(({ address }) => `udp://${address}:${UDP_PORT}/announce`)
       const shared = await fixture.createSharedTorrent(
         'content',
         2 * CONTENT_BYTES,
@@ -77,7 +75,7 @@ const leaderKillScenario: Scenario = {
       )
       const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder })
       await seeder.client.add(shared.torrentPath)
-      await fixture.waitForSeeder(shared.infoHash, leader.slot.address)
+      await fixture.waitForSeeder(shared.infoHash, leader.address)
       const extraFlags = ['--dht', 'off', '--lsd', 'off', '--max-down', String(DOWNLOAD_BYTES_PER_SECOND)]
       const leecher = await fixture.startAgent('leecher', 1, { extraFlags })
       await leecher.client.add(shared.torrentPath)
@@ -99,7 +97,7 @@ const leaderKillScenario: Scenario = {
       const after = await timed(0.8)
       await fixture.waitForDownload(leecher, shared)
       await until('a surviving replica counts the completed download', PROGRESS_TIMEOUT_MS, async () => {
-        const counts = await scrape(others[0]!.slot.address, UDP_PORT, shared.infoHash)
+        const counts = await scrape(others[0]!.address, UDP_PORT, shared.infoHash)
         return counts?.seeders === 2
       })
       const summary = `${(before / 1e3).toFixed(2)} MB/s before the kill, ${(after / 1e3).toFixed(2)} after; the surviving replicas count two seeders`

@@ -7,13 +7,13 @@ import { startAgent } from '@skep/testing/harness/agent.ts'
 import type { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { Libtorrent, type LibtorrentOptions, TCP_ONLY } from '@skep/testing/harness/libtorrent.ts'
 import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
-import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { logTail, type Program } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { hasContent } from '../clients/drivers/pairs.ts'
-import type { Client } from '../clients/drivers/programs.ts'
+import { type Client, startClient } from '../clients/drivers/programs.ts'
 
 export const UDP_PORT = 6969
 export const TRACKER_URL = `udp://${HUB_IPV4_ADDRESS}:${UDP_PORT}/announce`
@@ -108,11 +108,8 @@ export class Fixture {
    */
   startClient(client: Client, number: number, source: string, content: string, seeding: boolean): Program {
     const home = join(this.folder, `${client.name}-${number}`)
-    for (const path of [home, content]) mkdirSync(path, { recursive: true })
     const task = { host: this.hosts[number]!, torrent: source, content, home, port: PEER_PORT, seeding }
-    const env = { ...process.env, HOME: home, TERM: 'xterm' }
-    const command = [...task.host.enter, ...client.command(task)]
-    return this.trackProgram(startProgram(command, { log: `${home}.log`, env }))
+    return this.trackProgram(startClient(client, task))
   }
 
   /** Starts libtorrent with custom settings. It writes its alerts to its log file. */

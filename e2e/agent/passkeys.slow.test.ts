@@ -6,7 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { RunningAgent } from '@skep/testing/harness/agent.ts'
-import { LocalCluster } from '@skep/testing/harness/cluster/local.ts'
+import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -14,11 +14,11 @@ import { AGENT_TIMEOUT_MS, setUp, trackersOf, waitUntilSeeding } from './local.c
 
 test('an agent with a valid client key or passkey is served, and any other gets the reason for its rejection', async (t) => {
   const { folder, started, start } = setUp(t)
-  const cluster = await LocalCluster.start(folder, 1, {
+  const cluster = await Replicas.startLocal(folder, 1, {
     extraFlags: ['--allow-private-ips=on', '--interval=10s', '--passkeys=required'],
   })
   started.push(cluster)
-  const { udpPort, httpPort, controlPort } = cluster.replicas[0]!
+  const { udpPort, httpPort, controlPort } = cluster.all[0]!
   const ctl = async (...command: string[]): Promise<Record<string, string>> => {
     const where = ['--network-key-file', join(folder, 'network.key'), '--control-port', `${controlPort}`]
     return JSON.parse((await runSkep(['ctl', ...command, ...where, '--json'])) || '{}')

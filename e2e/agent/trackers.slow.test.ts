@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { LocalCluster } from '@skep/testing/harness/cluster/local.ts'
+import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
@@ -17,11 +17,11 @@ const CONTENT_BYTES = 1 << 20
 test('agents find each other while any one replica is down, and leave the swarm on shutdown', async (t) => {
   const { folder, started, start } = setUp(t)
   // A short interval makes every agent re-announce during the test.
-  const cluster = await LocalCluster.start(folder, 3, {
+  const cluster = await Replicas.startLocal(folder, 3, {
     extraFlags: ['--interval=10s', '--allow-private-ips=on'],
   })
   started.push(cluster)
-  const { replicas } = cluster
+  const replicas = cluster.all
 
   process.umask(0o022)
   const urls = replicas.map(({ udpPort }) => `udp://${HOST}:${udpPort}/announce`)

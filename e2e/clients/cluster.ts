@@ -2,24 +2,24 @@
 // partitioned, and all disks are temporarily full. Every client must still find its seeder and download. The
 // torrents list each replica in its own tier (BEP 12). Download times are printed but not asserted.
 
-import { existsSync, mkdirSync, statSync } from 'node:fs'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { dropTrafficTo, type Host } from '@skep/testing/harness/network.ts'
 import { logTail, type Program } from '@skep/testing/harness/processes.ts'
-import { type Content, makeContent, sha256Of, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { ClientGroup } from './drivers/group.ts'
+import { percentEncode, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
+import type { ClientGroup } from './drivers/group.ts'
+import { HTTP_PORT, hasContent, UDP_PORT } from './drivers/pairs.ts'
 import type { Client } from './drivers/programs.ts'
+import { type Part, withCluster } from './part.ts'
 import { announcePath, probeAnnounce } from './probe.ts'
 
 const REPLICA_COUNT = 3
 const CONTENT_BYTES = 1 << 20
-const UDP_PORT = 6969
-const HTTP_PORT = 8168
-const BOOTSTRAP_TIMEOUT_MS = 120_000
 // Transmission backs off for five minutes after one lost datagram.
 const SEEDER_TIMEOUT_MS = 360_000
 const DOWNLOAD_TIMEOUT_MS = 360_000
@@ -41,76 +41,47 @@ type Swarm = {
   readonly udp: string
   readonly http: string
 }
-type Outcome = { readonly name: string; readonly failure: string | undefined }
-
-export type ClusterOptions = {
-  readonly clients: readonly Client[]
-  readonly hosts: readonly Host[]
-  readonly folder: string
-  readonly only: string | undefined
-  readonly print: (line: string) => void
-}
 
 const FAULT_ROUNDS = ['leader killed', 'one replica cut off', 'disks full'] as const
 const roundTestName = (round: string): string => `cluster, ${round}`
 export const clusterRounds = (only: string | undefined): readonly string[] =>
   FAULT_ROUNDS.filter((round) => roundTestName(round).includes(only ?? ''))
 
-/** Runs the selected rounds and returns their outcomes. Stops at the first failure. */
-export async function runClusterRounds(options: ClusterOptions): Promise<Outcome[]> {
-  const { hosts, folder, print } = options
-  const rounds = clusterRounds(options.only)
-  mkdirSync(folder)
-  // Use the default interval. Several clients never re-announce more often than every five minutes anyway.
-  const replicas = new Replicas(folder, hosts.slice(0, REPLICA_COUNT), false, [])
-  const run = new ClusterRun(options, replicas)
-  const outcomes: Outcome[] = []
-  try {
-    replicas.bootstrap(REPLICA_COUNT)
-    await run.waitUntilHealthy()
+/**
+ * Runs the selected rounds until one fails. The cluster has the default interval, because several clients
+ * never announce more often than every five minutes anyway.
+ */
+export const runClusterRounds = (part: Part): Promise<void> =>
+  withCluster(part, REPLICA_COUNT, [], async (replicas, group) => {
+    const run = new ClusterRun(part, replicas, group)
     await run.startSeeders()
-    for (const round of rounds) {
-      try {
-        const durations = await run.runRound(round)
-        print(`ok      ${roundTestName(round)}: ${durations.join(', ')}`)
-        outcomes.push({ name: roundTestName(round), failure: undefined })
-      } catch (error) {
-        outcomes.push({ name: roundTestName(round), failure: (error as Error).message })
+    for (const round of clusterRounds(part.only))
+      if (
+        !(await part.suite.scenario(roundTestName(round), async () => (await run.runRound(round)).join(', ')))
+      )
         break
-      }
-    }
-  } catch (error) {
-    outcomes.push({ name: 'cluster, setup', failure: (error as Error).message })
-  } finally {
-    await run.clientGroup.stopAll()
-    await replicas.killAll()
-  }
-  return outcomes
-}
+  })
 
 class ClusterRun {
-  private readonly options: ClusterOptions
+  private readonly options: Part
   private readonly replicas: Replicas
-  readonly clientGroup = new ClientGroup()
+  private readonly clientGroup: ClientGroup
   private swarms: readonly Swarm[] = []
   /** The replica in the torrents' first tier. It was the leader when they were created. */
   private firstTierReplica: Replica | undefined
 
-  constructor(options: ClusterOptions, replicas: Replicas) {
+  constructor(options: Part, replicas: Replicas, group: ClientGroup) {
+    this.clientGroup = group
     this.options = options
     this.replicas = replicas
-  }
-
-  waitUntilHealthy(): Promise<unknown> {
-    return this.replicas.waitUntilServing(BOOTSTRAP_TIMEOUT_MS)
   }
 
   /** Starts each client as the seeder of its own torrent, with the leader in the first tier. */
   async startSeeders(): Promise<void> {
     const { clients, hosts, folder } = this.options
-    this.firstTierReplica = await until('a leader', BOOTSTRAP_TIMEOUT_MS, () => this.replicas.leader())
-    const leader = this.firstTierReplica.slot.address
-    const others = this.replicas.all.map(({ slot }) => slot.address).filter((address) => address !== leader)
+    this.firstTierReplica = await this.replicas.waitForLeader()
+    const leader = this.firstTierReplica.address
+    const others = this.replicas.all.map(({ address }) => address).filter((address) => address !== leader)
     const tiers = (scheme: string, port: number): [string, ...string[]] => [
       `${scheme}://${leader}:${port}/announce`,
       ...others.map((address) => `${scheme}://${address}:${port}/announce`),
@@ -137,7 +108,7 @@ class ClusterRun {
 
   /** Runs one round and returns each client's download time as text. */
   async runRound(round: string): Promise<string[]> {
-    await this.waitUntilHealthy()
+    await this.replicas.waitUntilServing()
     if (round === 'leader killed') return this.runLeaderKill()
     if (round === 'one replica cut off') return this.runPartition()
     return this.runFullDisk()
@@ -147,18 +118,18 @@ class ClusterRun {
     const leader = this.firstTierReplica!
     await this.replicas.kill(leader)
     const durations = await this.runDownloads('killed', 1, 'udp')
-    this.replicas.restart(leader)
+    leader.restart()
     return durations
   }
 
   /** Partitions the first-tier replica from all other hosts, in both directions. */
   private async runPartition(): Promise<string[]> {
     const first = this.firstTierReplica!
-    const others = this.options.hosts.filter((host) => host !== first.slot.host)
+    const others = this.options.hosts.filter((host) => host !== first.host)
     const cut = (lost: boolean): Promise<unknown> =>
       Promise.all([
-        dropTrafficTo(first.slot.host, others, lost),
-        ...others.map((host) => dropTrafficTo(host, [first.slot.host], lost)),
+        dropTrafficTo(first.host, others, lost),
+        ...others.map((host) => dropTrafficTo(host, [first.host], lost)),
       ])
     await cut(true)
     try {
@@ -174,7 +145,7 @@ class ClusterRun {
   private async runFullDisk(): Promise<string[]> {
     const { replicas } = this
     for (const each of replicas.all) replicas.setDiskFull(each, true)
-    const { address } = this.firstTierReplica!.slot
+    const { address } = this.firstTierReplica!
     await until(
       'a new peer is rejected',
       DISK_FULL_DURATION_MS * 10,
@@ -195,18 +166,13 @@ class ClusterRun {
 
   /** Returns all peers of a swarm, as reported by a replica outside the first tier. */
   private async peersOf({ infoHash }: Content): Promise<string[]> {
-    const { address } = this.replicas.all.find((each) => each !== this.firstTierReplica)!.slot
-    const hash = [...infoHash].map((byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
-    const path = announcePath(hash, 'numwant=50')
+    const { address } = this.replicas.all.find((each) => each !== this.firstTierReplica)!
+    const path = announcePath(percentEncode(infoHash), 'numwant=50')
     const response = await fetch(`http://${address}:${HTTP_PORT}${path}`)
-    const bytes = Buffer.from(await response.arrayBuffer())
-    const at = /5:peers(\d+):/.exec(bytes.toString('latin1'))
-    if (at === null) return [bytes.toString('latin1')]
-    const first = at.index + at[0].length
-    return Array.from({ length: Number(at[1]) / 6 }, (_, i) => {
-      const entry = bytes.subarray(first + 6 * i, first + 6 * i + 6)
-      return `${entry.subarray(0, 4).join('.')}:${entry.readUInt16BE(4)}`
-    })
+    const reply = strictAnnounceReply(await response.bytes())
+    return reply.kind === 'announce'
+      ? reply.peers.map((peer) => `${peer.address}:${peer.port}`)
+      : [reply.reason]
   }
 
   /**
@@ -231,12 +197,10 @@ class ClusterRun {
           const host = hosts[REPLICA_COUNT + shift * clients.length + i]!
           const program = this.clientGroup.start(client, host, swarm[by], to, false)
           programs.push(program)
-          const { name, bytes, sha256 } = swarm.content
-          const path = join(to, name)
-          await until(`${client.name} downloads from ${swarm.seeder.name}`, DOWNLOAD_TIMEOUT_MS, async () => {
-            if (!existsSync(path) || statSync(path).size !== bytes) return undefined
-            return (await sha256Of(path)) === sha256
-          }).catch(async (error: Error) => {
+          const path = join(to, swarm.content.name)
+          await until(`${client.name} downloads from ${swarm.seeder.name}`, DOWNLOAD_TIMEOUT_MS, () =>
+            hasContent(path, swarm.content),
+          ).catch(async (error: Error) => {
             const known = (await this.peersOf(swarm.content)).join(', ')
             const where = `${swarm.seeder.name} seeds at ${swarm.host.address4}; the tracker knows ${known}`
             throw new Error(`${error.message}: ${where}\n--- ${program.log}\n${logTail(program.log)}`)

@@ -2,7 +2,7 @@
 // later recovers it: no leader, full disk, full peer table, connection limit, denied torrent, rejected
 // address, or a trusted proxy that forwards no client address.
 
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { areAllServing, type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
@@ -82,8 +82,7 @@ const FAULTS: Record<string, Fault> = {
     hosts: 1,
     // A single address fills the table, so flood detection must be off.
     options: () => ['--memory', '16MiB', '--flood-threshold', '0'],
-    begin: async ({ replicas, at }) =>
-      void filledPeerTables.set(replicas, await fillPeerTable(at().slot.address)),
+    begin: async ({ replicas, at }) => void filledPeerTables.set(replicas, await fillPeerTable(at().address)),
     async end({ replicas }) {
       const { client, nextNumber } = filledPeerTables.get(replicas)!
       for (let i = nextNumber - PEERS_TO_REMOVE; i < nextNumber; i++)
@@ -95,7 +94,7 @@ const FAULTS: Record<string, Fault> = {
     hosts: 1,
     options: () => ['--max-http-connections', String(MAX_HTTP_CONNECTIONS)],
     async begin({ at }) {
-      for (let i = 0; i < MAX_HTTP_CONNECTIONS; i++) heldConnections.push(holdConnection(at().slot.address))
+      for (let i = 0; i < MAX_HTTP_CONNECTIONS; i++) heldConnections.push(holdConnection(at().address))
       await waitForOutcome(at(), 'nothing')
     },
     async end({ at }) {
@@ -120,7 +119,7 @@ const FAULTS: Record<string, Fault> = {
     options: () => ['--allow-private-ips', 'off'],
     begin: ({ at }) => waitForOutcome(at(), 'refused'),
     async end({ replicas, at }) {
-      await replicas.callControlApi(at(), 'ChangeSettings', { allowPrivateIps: 'ALLOW_PRIVATE_IPS_ON' })
+      await at().control('ChangeSettings', { allowPrivateIps: 'ALLOW_PRIVATE_IPS_ON' })
       await waitForOutcome(at(), 'stored')
     },
   },
@@ -131,7 +130,7 @@ const FAULTS: Record<string, Fault> = {
     async end({ replicas, at }) {
       await replicas.kill(at())
       replicas.extraFlags = []
-      replicas.restart(at())
+      at().restart()
       await until('the tracker serves again', READY_TIMEOUT_MS, () => areAllServing(replicas))
       await waitForOutcome(at(), 'stored')
     },
@@ -147,7 +146,6 @@ export class FaultyTracker {
   private readonly replicas: Replicas
 
   constructor(failure: string, hosts: readonly Host[], folder: string, hashes: readonly string[]) {
-    mkdirSync(folder, { recursive: true })
     this.fault = FAULTS[failure]!
     this.replicas = new Replicas(folder, hosts, false, this.fault.options?.({ folder, hashes }) ?? [])
     this.context = { replicas: this.replicas, at: () => this.replicas.all[0]!, folder, hashes }
@@ -159,7 +157,7 @@ export class FaultyTracker {
     const { replicas } = this
     await until('the tracker serves', READY_TIMEOUT_MS, () => areAllServing(replicas))
     await this.fault.begin(this.context)
-    return this.context.at().slot.address
+    return this.context.at().address
   }
 
   clearFault(): Promise<void> {
@@ -172,11 +170,11 @@ export class FaultyTracker {
 }
 
 /** Waits until an announce from a new peer has the `expected` outcome. */
-async function waitForOutcome({ slot }: Replica, expected: ProbeResult, hash?: string): Promise<void> {
+async function waitForOutcome({ address }: Replica, expected: ProbeResult, hash?: string): Promise<void> {
   const bytes = hash?.replace(/../g, '%$&')
   let last: ProbeResult | undefined
-  await until(`the tracker at ${slot.address} responds with "${expected}"`, READY_TIMEOUT_MS, async () => {
-    last = await probeAnnounce(slot.address, bytes)
+  await until(`the tracker at ${address} responds with "${expected}"`, READY_TIMEOUT_MS, async () => {
+    last = await probeAnnounce(address, bytes)
     return last === expected
   }).catch((error: Error) => {
     throw new Error(`${error.message}, but "${last}"`)
@@ -186,9 +184,9 @@ async function waitForOutcome({ slot }: Replica, expected: ProbeResult, hash?: s
 /**
  * Returns true if the tracker accepts an announce for `hash`. The announce uses port 0, so no peer is stored.
  */
-async function isAllowed({ slot }: Replica, hash: string): Promise<boolean> {
+async function isAllowed({ address }: Replica, hash: string): Promise<boolean> {
   const query = `info_hash=${hash.replace(/../g, '%$&')}&peer_id=-XX0000-000000000000&port=0&left=1`
-  const response = await fetch(`http://${slot.address}:${HTTP_PORT}/announce?${query}`)
+  const response = await fetch(`http://${address}:${HTTP_PORT}/announce?${query}`)
   return response.ok && !(await response.text()).includes('failure reason')
 }
 

@@ -11,7 +11,6 @@ import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
 import { clusterRounds, hostsNeeded, runClusterRounds } from './cluster.ts'
-import { LAN_HOST_COUNT, runLanTests, wantsLanTests } from './discovery/run.ts'
 import { installClients } from './drivers/install.ts'
 import {
   HTTP_PORT,
@@ -24,7 +23,9 @@ import {
   UDP_PORT,
 } from './drivers/pairs.ts'
 import { availableClients } from './drivers/programs.ts'
+import { LAN_HOST_COUNT, runLanTests, wantsLanTests } from './lan.ts'
 import { matrixHostCount, runMatrix } from './matrix.ts'
+import type { Part } from './part.ts'
 import { passkeyHostCount, runPasskeyTests, wantsPasskeyTests } from './passkeys.ts'
 
 const EXTERNAL_TRACKER_TIMEOUT_MS = 120_000
@@ -104,24 +105,21 @@ async function run(suite: Suite, options: Options): Promise<void> {
   const hosts = isolated ? (await setUpTestNetwork(true, total)).hosts : Array<Host>(total).fill(loopback)
   const [pairs, matrix, cluster, passkeys, lan] = counts.map((count) => hosts.splice(0, count))
   if (isolated) addTrackerHostName(join(folder, 'hosts'))
-  const part = (hosts: Host[], name: string) => ({
-    clients,
-    only,
-    hosts,
-    print,
-    folder: join(folder, name),
-  })
-  const names = clients.map(({ name }) => name)
-  const parts = matrix!.length > 0 ? [runMatrix({ ...part(matrix!, 'failures'), clients: names })] : []
+  const runPart = async (name: string, test: (part: Part) => Promise<void>, hosts: Host[] = []) => {
+    if (hosts.length === 0) return
+    await test({ suite, clients, only, hosts, folder: join(folder, name) }).catch((error: Error) =>
+      suite.fail(`${name}, setup`, error.stack!),
+    )
+  }
+  const failures = runPart('failures', runMatrix, matrix)
   // Finish the pairs before starting more parts: two slow cores cannot start two dozen trackers in time.
   if (runs.length > 0) await runPairs(suite, runs, options, pairs!)
-  if (cluster!.length > 0) parts.push(runClusterRounds(part(cluster!, 'cluster')))
-  if (passkeys!.length > 0) parts.push(runPasskeyTests(part(passkeys!, 'passkeys')))
-  if (lan!.length > 0) parts.push(runLanTests(part(lan!, 'lan')))
-  // The parts print their successes themselves, as they happen.
-  for (const { name, failure } of (await Promise.all(parts)).flat())
-    if (failure === undefined) suite.passed.push(name)
-    else suite.fail(name, failure)
+  await Promise.all([
+    failures,
+    runPart('cluster', runClusterRounds, cluster),
+    runPart('passkeys', runPasskeyTests, passkeys),
+    runPart('lan', runLanTests, lan),
+  ])
   for (const { name, unsupportedTransports, ignoresPeersOver } of clients)
     for (const [transport, reason] of Object.entries({ ...unsupportedTransports, ...ignoresPeersOver }))
       print(`unsupported: ${name} ${transport}: ${reason}`)

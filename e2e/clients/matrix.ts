@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { print } from '@skep/testing/harness/suite.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -26,6 +27,7 @@ import {
   type Transport,
 } from './expectations.ts'
 import { FaultyTracker, hostCountFor } from './failures.ts'
+import type { Part } from './part.ts'
 
 const CLIENTS: readonly ClientDriver[] = [libtorrent, qbittorrent, transmission, rtorrent, aria2]
 const CONTENT_BYTES = 64 << 10
@@ -61,15 +63,6 @@ type MatrixCell = {
   readonly infoHash: Uint8Array
   readonly torrent: string
 }
-export type MatrixOptions = {
-  /** Names of the installed clients. */
-  readonly clients: readonly string[]
-  readonly hosts: readonly Host[]
-  readonly folder: string
-  readonly only: string | undefined
-  readonly print: (line: string) => void
-}
-type Outcome = { readonly name: string; readonly failure: string | undefined }
 
 const failureTestName = ({ name }: Failure): string => `failure, ${name}`
 const selectFailures = (only: string | undefined): readonly Failure[] =>
@@ -81,23 +74,22 @@ export function matrixHostCount(only: string | undefined): number {
   return failures.length === 0 ? 0 : trackers + CLIENTS.length
 }
 
-/** Runs the matrix, prints the result table and returns one outcome per failure. */
-export async function runMatrix(options: MatrixOptions): Promise<Outcome[]> {
-  const { folder, print } = options
+/** Runs the matrix, prints the result table and reports one outcome per failure. */
+export async function runMatrix(options: Part): Promise<void> {
+  const { folder, suite } = options
   mkdirSync(folder)
-  const clients = CLIENTS.filter(({ name }) => options.clients.includes(name))
+  const clients = CLIENTS.filter(({ name }) => options.clients.some((client) => client.name === name))
   const run = new MatrixRun(options, clients)
   try {
     await run.begin()
     const rows = await Promise.all(run.failures.map((failure) => run.runFailure(failure)))
     for (const line of formatResultTable(clients, rows.flat())) print(line)
-    return run.failures.map((failure, i) => {
+    for (const [i, failure] of run.failures.entries()) {
       const wrong = rows[i]!.filter(({ fault }) => fault !== undefined)
       const said = wrong.map(({ cell, fault }) => `  ${cell.client.name} over ${cell.transport}: ${fault}`)
-      return { name: failureTestName(failure), failure: wrong.length === 0 ? undefined : said.join('\n') }
-    })
-  } catch (error) {
-    return [{ name: 'failure, setup', failure: (error as Error).stack }]
+      if (wrong.length === 0) suite.pass(failureTestName(failure))
+      else suite.fail(failureTestName(failure), said.join('\n'))
+    }
   } finally {
     await run.end()
   }
@@ -109,7 +101,7 @@ type CellResult = { readonly cell: MatrixCell; readonly summary: string; readonl
 
 class MatrixRun {
   readonly failures: readonly Failure[]
-  private readonly options: MatrixOptions
+  private readonly options: Part
   private readonly clients: readonly ClientDriver[]
   private readonly cells: MatrixCell[] = []
   private readonly faultyTrackers = new Map<Failure, FaultyTracker>()
@@ -121,7 +113,7 @@ class MatrixRun {
   private startMs = 0
   private clientsStarted: Promise<unknown> = Promise.resolve()
 
-  constructor(options: MatrixOptions, clients: readonly ClientDriver[]) {
+  constructor(options: Part, clients: readonly ClientDriver[]) {
     this.options = options
     this.clients = clients
     this.failures = selectFailures(options.only)

@@ -5,22 +5,20 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail, type Program } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
-import { ClientGroup } from './drivers/group.ts'
-import { hasContent } from './drivers/pairs.ts'
+import type { ClientGroup } from './drivers/group.ts'
+import { HTTP_PORT, hasContent, UDP_PORT } from './drivers/pairs.ts'
 import type { Client } from './drivers/programs.ts'
+import { type Part, withCluster } from './part.ts'
 import { announcePath } from './probe.ts'
 
 const REPLICA_COUNT = 3
 const CONTENT_BYTES = 1 << 20
-const UDP_PORT = 6969
-const HTTP_PORT = 8168
-const BOOTSTRAP_TIMEOUT_MS = 120_000
 const CLIENT_TIMEOUT_MS = 180_000
 const REVOKED_MS = 10_000
 /** Name of the passkey that the test uses to scrape swarms. */
@@ -29,46 +27,17 @@ const SCRAPE_PASSKEY_NAME = 'watcher'
 const BEP_41_CLIENTS = ['qbittorrent', 'libtorrent']
 
 const TEST_NAMES = ['passkeys, clients', 'passkeys, revoked'] as const
-type Outcome = { readonly name: string; readonly failure: string | undefined }
 
 export const wantsPasskeyTests = (only: string | undefined): boolean =>
   TEST_NAMES.some((name) => name.includes(only ?? ''))
 export const passkeyHostCount = (clients: number): number => REPLICA_COUNT + 2 * clients
 
-export type PasskeyOptions = {
-  readonly clients: readonly Client[]
-  readonly hosts: readonly Host[]
-  readonly folder: string
-  readonly print: (line: string) => void
-}
-
-export async function runPasskeyTests(options: PasskeyOptions): Promise<Outcome[]> {
-  const { hosts, folder, print } = options
-  mkdirSync(folder)
-  const replicas = new Replicas(folder, hosts.slice(0, REPLICA_COUNT), false, ['--passkeys', 'required'])
-  const run = new PasskeyRun(options, replicas)
-  const outcomes: Outcome[] = []
-  try {
-    replicas.bootstrap(REPLICA_COUNT)
-    await replicas.waitUntilServing(BOOTSTRAP_TIMEOUT_MS)
-    for (const [name, play] of [
-      [TEST_NAMES[0], () => run.checkClients()],
-      [TEST_NAMES[1], () => run.checkRevocation()],
-    ] as const) {
-      const failure = await play().then(
-        (summary) => void print(`ok      ${name}: ${summary}`),
-        (error: Error) => error.message,
-      )
-      outcomes.push({ name, failure })
-    }
-  } catch (error) {
-    outcomes.push({ name: 'passkeys, setup', failure: (error as Error).message })
-  } finally {
-    await run.clientGroup.stopAll()
-    await replicas.killAll()
-  }
-  return outcomes
-}
+export const runPasskeyTests = (part: Part): Promise<void> =>
+  withCluster(part, REPLICA_COUNT, ['--passkeys', 'required'], async (replicas, group) => {
+    const run = new PasskeyRun(part, replicas, group)
+    await part.suite.scenario(TEST_NAMES[0], () => run.checkClients())
+    await part.suite.scenario(TEST_NAMES[1], () => run.checkRevocation())
+  })
 
 type Swarm = {
   readonly number: number
@@ -81,12 +50,13 @@ type Swarm = {
 }
 
 class PasskeyRun {
-  private readonly options: PasskeyOptions
+  private readonly options: Part
   private readonly replicas: Replicas
-  readonly clientGroup = new ClientGroup()
+  private readonly clientGroup: ClientGroup
   private readonly passkeys = new Map<string, string>()
 
-  constructor(options: PasskeyOptions, replicas: Replicas) {
+  constructor(options: Part, replicas: Replicas, group: ClientGroup) {
+    this.clientGroup = group
     this.options = options
     this.replicas = replicas
   }
@@ -95,8 +65,8 @@ class PasskeyRun {
   private async passkeyOf(name: string): Promise<string> {
     const known = this.passkeys.get(name)
     if (known !== undefined) return known
-    const leader = await until('a leader', BOOTSTRAP_TIMEOUT_MS, () => this.replicas.leader())
-    const { text } = await this.replicas.callControlApi<{ text: string }>(leader, 'AddPasskey', { name })
+    const leader = await this.replicas.waitForLeader()
+    const { text } = await leader.control<{ text: string }>('AddPasskey', { name })
     // The replica that the clients use may apply the new passkey slightly after the leader.
     const url = `http://${this.trackerAddress}:${HTTP_PORT}/t/${text}/scrape?info_hash=${'x'.repeat(20)}`
     await until(`${name}'s passkey is known`, REVOKED_MS, async () =>
@@ -184,7 +154,7 @@ class PasskeyRun {
 
   /** Address of the first replica, to which all clients announce. */
   private get trackerAddress(): string {
-    return this.replicas.all[0]!.slot.address
+    return this.replicas.all[0]!.address
   }
 
   private announceUrlFor({ name }: Client): string {
@@ -225,8 +195,8 @@ class PasskeyRun {
   /** Revokes a passkey and measures how long each replica keeps accepting it. */
   async checkRevocation(): Promise<string> {
     const passkey = await this.passkeyOf('leaked')
-    const announce = async ({ slot }: Replica): Promise<string> => {
-      const url = `http://${slot.address}:${HTTP_PORT}/t/${passkey}${announcePath('leaked-leaked-leaked', 'numwant=0')}`
+    const announce = async ({ address }: Replica): Promise<string> => {
+      const url = `http://${address}:${HTTP_PORT}/t/${passkey}${announcePath('leaked-leaked-leaked', 'numwant=0')}`
       const reply = strictAnnounceReply(new Uint8Array(await (await fetch(url)).arrayBuffer()))
       return reply.kind === 'failure' ? reply.reason : ''
     }
@@ -236,9 +206,9 @@ class PasskeyRun {
         REVOKED_MS,
         async () => (await announce(replica)) === '',
       )
-    const leader = await until('a leader', BOOTSTRAP_TIMEOUT_MS, () => this.replicas.leader())
+    const leader = await this.replicas.waitForLeader()
     const startMs = performance.now()
-    const committed = this.replicas.callControlApi(leader, 'RevokePasskey', { name: 'leaked' })
+    const committed = leader.control('RevokePasskey', { name: 'leaked' })
     const took = await Promise.all(
       this.replicas.all.map(async (replica) => {
         while ((await announce(replica)) === '')

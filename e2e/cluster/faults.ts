@@ -53,7 +53,7 @@ function killFault(context: FaultContext, pick: TargetPicker): Fault | undefined
     text: `kill -9 ${describeReplicaRole(pick, target)}`,
     holdMs: random.between(100, 6000),
     begin: () => replicas.kill(target),
-    end: async () => replicas.restart(target),
+    end: async () => target.restart(),
   }
 }
 
@@ -107,7 +107,7 @@ function partitionFault(context: FaultContext, pick: TargetPicker): Fault | unde
 function fullDiskFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { random, replicas } = context
   const target = pick.take(random.chance(0.6))
-  if (target === undefined || !target.slot.small) return undefined
+  if (target === undefined || !target.small) return undefined
   return {
     text: `disk of ${describeReplicaRole(pick, target)} full`,
     holdMs: random.between(1500, 6000),
@@ -175,7 +175,7 @@ function killAllFault(context: FaultContext): Fault {
       await Promise.all(replicas.all.map((each) => replicas.kill(each)))
     },
     end: async () => {
-      for (const each of replicas.all) replicas.restart(each)
+      for (const each of replicas.all) each.restart()
     },
   }
 }
@@ -195,7 +195,7 @@ function rollingRestartFault(context: FaultContext): Fault {
           )
         // Keep it down until the other replicas have acknowledged a random number of announces.
         await context.client.acknowledged(random.below(200), TIMEOUT_MS)
-        replicas.restart(each)
+        each.restart()
         await context.waitUntilRecovered()
       }
     },
@@ -252,7 +252,7 @@ export async function removeMember(
     const status = await replicas.status(leader)
     const entry = status?.raft?.members?.find((member) => member.name === leaving.name)
     if (status?.raft?.role === 'ROLE_LEADER' && leader !== leaving && entry === undefined) return true
-    await replicas.callControlApi(leader, 'RemoveMember', { member: leaving.name }).catch((error: Error) => {
+    await leader.control('RemoveMember', { member: leaving.name }).catch((error: Error) => {
       lastError = error.message
     })
     return undefined

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
-import type { LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 
 const CATCH_UP_TIMEOUT_MS = 30_000
@@ -29,7 +29,7 @@ export class FeedConsumer {
   private cursor = ''
 
   /** Reads all available lines. An unreachable replica is ignored, but a rejected cursor is an error. */
-  async tryRead(replica: LocalReplica): Promise<void> {
+  async tryRead(replica: Replica): Promise<void> {
     for (;;) {
       const page = await replica
         .control<FeedPage>('ReadTransfers', { cursor: this.cursor })
@@ -51,7 +51,7 @@ export class FeedConsumer {
   }
 
   /** Reads until the totals equal `expected`. Rejects with the first difference if they never do. */
-  async awaitTotals(replica: LocalReplica, expected: ReadonlyMap<string, TransferTotals>): Promise<void> {
+  async awaitTotals(replica: Replica, expected: ReadonlyMap<string, TransferTotals>): Promise<void> {
     const findDifference = () =>
       [...expected.keys(), ...this.totals.keys()].find(
         (key) => !isDeepStrictEqual(this.totals.get(key), expected.get(key)),

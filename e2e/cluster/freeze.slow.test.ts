@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { LocalCluster } from '@skep/testing/harness/cluster/local.ts'
+import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { callControl, trackerStats } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -34,10 +34,10 @@ function announceOverHttp1(socket: Socket, n: number): Promise<string> {
 
 test('a tracker that resumes after a freeze applies no announce or change from its socket buffers', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-freeze-'))
-  const cluster = await LocalCluster.start(folder, 1, {
+  const cluster = await Replicas.startLocal(folder, 1, {
     extraFlags: [`--request-timeout=${REQUEST_TIMEOUT_MS}ms`],
   })
-  const replica = cluster.replicas[0]!
+  const replica = cluster.all[0]!
   const { program, udpPort, httpPort } = replica
   const udp = await (await UdpClient.open(HOST, udpPort)).connect()
   const established = connect(httpPort, HOST)

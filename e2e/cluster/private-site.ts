@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { LocalCluster, type LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { print, type Suite } from '@skep/testing/harness/suite.ts'
 import { httpGet, trackerStats } from '@skep/testing/harness/tracker.ts'
@@ -45,7 +45,7 @@ type Announce = {
 /**
  * Sends one announce, over UDP for even user numbers and over HTTP for odd ones. True if it is acknowledged.
  */
-async function tryAnnounce(replica: LocalReplica, announce: Announce): Promise<boolean> {
+async function tryAnnounce(replica: Replica, announce: Announce): Promise<boolean> {
   const { user, infoHash, event, downloaded, uploaded, left } = announce
   const [peerId, port, key] = [hashFromNumber(user), 7000 + user, 1 + user]
   const path = `/announce?t=${rowOf(user).passkey}`
@@ -80,9 +80,9 @@ class Users {
   acknowledgedCount = 0
   retryCount = 0
   isEnding = false
-  private readonly replicas: readonly LocalReplica[]
+  private readonly replicas: readonly Replica[]
 
-  constructor(replicas: readonly LocalReplica[]) {
+  constructor(replicas: readonly Replica[]) {
     this.replicas = replicas
   }
 
@@ -123,15 +123,15 @@ class Users {
   }
 }
 
-async function killReplica({ program }: LocalReplica): Promise<void> {
+async function killReplica({ program }: Replica): Promise<void> {
   program.kill('SIGKILL')
   await program.stop()
 }
 
 /** Imports half of the users with `skep ctl` at a follower, and the rest while the leader is killed. */
-async function importUsers(cluster: LocalCluster, folder: string): Promise<string> {
+async function importUsers(cluster: Replicas, folder: string): Promise<string> {
   const leader = await cluster.waitForLeader()
-  const follower = cluster.replicas.find((replica) => replica !== leader)!
+  const follower = cluster.all.find((replica) => replica !== leader)!
   const file = join(folder, 'users.csv')
   const half = USER_COUNT / 2
   writeFileSync(
@@ -172,9 +172,9 @@ async function importUsers(cluster: LocalCluster, folder: string): Promise<strin
 }
 
 /** Publishes a hybrid torrent at a follower, which must register its pair of info-hashes. */
-async function publishHybrid(cluster: LocalCluster, folder: string): Promise<string> {
+async function publishHybrid(cluster: Replicas, folder: string): Promise<string> {
   const leader = await cluster.waitForLeader()
-  const { name, httpPort } = cluster.replicas.find((replica) => replica !== leader)!
+  const { name, httpPort } = cluster.all.find((replica) => replica !== leader)!
   const flags = [
     `--http=${HOST}:${httpPort}`,
     `--data-dir=${join(folder, name)}`,
@@ -186,9 +186,9 @@ async function publishHybrid(cluster: LocalCluster, folder: string): Promise<str
 }
 
 /** Kills or freezes one replica, usually the leader, and waits until it serves again. */
-async function injectFault(cluster: LocalCluster, random: Random, isFreeze: boolean): Promise<void> {
+async function injectFault(cluster: Replicas, random: Random, isFreeze: boolean): Promise<void> {
   const leader = await cluster.waitForLeader()
-  const target = random.chance(0.5) ? leader : random.pick(cluster.replicas)
+  const target = random.chance(0.5) ? leader : random.pick(cluster.all)
   // A long freeze lasts until clients have retried elsewhere and sent their next announces.
   const holdMs = isFreeze && random.chance(0.7) ? GIVE_UP_AFTER_MS + 6000 : random.between(500, 6000)
   print(
@@ -203,8 +203,8 @@ async function injectFault(cluster: LocalCluster, random: Random, isFreeze: bool
   await sleep(random.between(2000, 8000))
 }
 
-async function runUnderFaults(cluster: LocalCluster, random: Random, minutes: number): Promise<string> {
-  const { replicas } = cluster
+async function runUnderFaults(cluster: Replicas, random: Random, minutes: number): Promise<string> {
+  const replicas = cluster.all
   const users = new Users(replicas)
   const consumer = new FeedConsumer()
   const endMs = performance.now() + minutes * 60_000
@@ -242,7 +242,7 @@ async function runUnderFaults(cluster: LocalCluster, random: Random, minutes: nu
 /**
  * Bootstraps a new cluster from the newest scheduled backup, and announces there with an imported passkey.
  */
-async function restoreScheduledBackup(cluster: LocalCluster, folder: string): Promise<string> {
+async function restoreScheduledBackup(cluster: Replicas, folder: string): Promise<string> {
   const backups = join(folder, 'backups')
   const newest = () =>
     readdirSync(backups)
@@ -255,7 +255,7 @@ async function restoreScheduledBackup(cluster: LocalCluster, folder: string): Pr
   )
   await cluster.stop()
   const extraFlags = ['--memory=64MiB', '--passkeys=required', `--restore-from=${join(backups, name)}`]
-  const restored = await LocalCluster.start(join(folder, 'restored'), 1, { extraFlags })
+  const restored = await Replicas.startLocal(join(folder, 'restored'), 1, { extraFlags })
   try {
     const announce = {
       infoHash: hashFromNumber(1),
@@ -264,7 +264,7 @@ async function restoreScheduledBackup(cluster: LocalCluster, folder: string): Pr
       uploaded: 0,
       left: 1,
     } as const
-    const isAccepted = (user: number) => tryAnnounce(restored.replicas[0]!, { ...announce, user })
+    const isAccepted = (user: number) => tryAnnounce(restored.all[0]!, { ...announce, user })
     assert.deepEqual([await isAccepted(1), await isAccepted(USER_COUNT + 1)], [true, false])
     return 'an imported passkey is valid in the new cluster, and an unknown one is not'
   } finally {
@@ -275,7 +275,7 @@ async function restoreScheduledBackup(cluster: LocalCluster, folder: string): Pr
 export async function runPrivateSiteScenarios(suite: Suite, seed: number, minutes: number): Promise<void> {
   const folder = join(suite.folder, 'site')
   mkdirSync(join(folder, 'backups'), { recursive: true })
-  const cluster = await LocalCluster.start(folder, 3, {
+  const cluster = await Replicas.startLocal(folder, 3, {
     extraFlags: [
       ...['--memory=64MiB', '--passkeys=required', '--snapshot-log-size=1MiB'],
       ...[`--backup-dir=${join(folder, 'backups')}`, '--backup-interval=1m', '--backup-credentials=on'],
@@ -290,7 +290,7 @@ export async function runPrivateSiteScenarios(suite: Suite, seed: number, minute
     await suite.scenario('skep publish of a hybrid torrent', () => publishHybrid(cluster, folder))
     await suite.scenario('--backup-credentials', () => restoreScheduledBackup(cluster, folder))
   } finally {
-    for (const { program } of cluster.replicas) program.kill('SIGCONT')
+    for (const { program } of cluster.all) program.kill('SIGCONT')
     await cluster.stop()
   }
 }

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { LocalCluster, type LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import type { Suite } from '@skep/testing/harness/suite.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
@@ -33,10 +33,7 @@ const CASES = [
 ] as const
 type SeedboxCase = (typeof CASES)[number]
 
-async function announceUrlOf(
-  replica: LocalReplica,
-  { transport, usesPasskey }: SeedboxCase,
-): Promise<string> {
+async function announceUrlOf(replica: Replica, { transport, usesPasskey }: SeedboxCase): Promise<string> {
   const origin = `${transport}://127.0.0.1:${transport === 'udp' ? replica.udpPort : replica.httpPort}`
   if (!usesPasskey) return `${origin}/announce`
   const { text } = await replica.control<{ text: string }>('AddPasskey', { name: 'seedbox' })
@@ -82,8 +79,8 @@ async function downloadFrom(seedbox: Libtorrent, sources: string[], folder: stri
 
 async function runSeedbox(folder: string, seedboxCase: SeedboxCase): Promise<string> {
   const extraFlags = ['--memory=64MiB', ...(seedboxCase.usesPasskey ? ['--passkeys=required'] : [])]
-  const cluster = await LocalCluster.start(folder, 1, { extraFlags })
-  const replica = cluster.replicas[0]!
+  const cluster = await Replicas.startLocal(folder, 1, { extraFlags })
+  const replica = cluster.all[0]!
   const url = await announceUrlOf(replica, seedboxCase)
   const { sources, downloads } = await createTorrents(folder, url)
   const seedbox = new Libtorrent(

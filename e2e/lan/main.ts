@@ -57,7 +57,7 @@ class LanFixture {
 
   start(): void {
     this.replicas.bootstrap(3)
-    for (const { name, slot } of this.replicas.all) this.startSidecar(name, slot.host, this.replicas.keyFile)
+    for (const { name, host } of this.replicas.all) this.startSidecar(name, host, this.replicas.keyFile)
   }
 
   /**
@@ -130,7 +130,7 @@ class LanFixture {
     await sleep(FAULT_FREE_PERIOD_MS)
     for (const [i, client] of this.clients.entries()) {
       const report = await getCheckedReport(client)
-      const { host } = leader.slot
+      const { host } = leader
       const by = Object.keys(report.responsesBySource).join(', ')
       ensure(report.requested >= FAULT_FREE_PERIOD_MS / 400, `only ${report.requested} requests were sent`)
       ensure(report.lost === 0, `requests without a response: ${JSON.stringify(report)}`)
@@ -218,8 +218,8 @@ async function checkDiscovery(lan: LanFixture): Promise<undefined> {
   ensure(cluster!.leader === leader.name, `discovery reports the wrong leader ${cluster!.leader}`)
   ensure(cluster!.members.join() === 'r0,r1,r2', `members ${cluster!.members}`)
   const urls = cluster!.announceList.flat()
-  for (const { slot } of lan.replicas.all)
-    for (const url of [`udp://${slot.address}:6969/announce`, `http://${slot.address}:8168/announce`])
+  for (const { host } of lan.replicas.all)
+    for (const url of [`udp://${host.address4}:6969/announce`, `http://${host.address4}:8168/announce`])
       ensure(urls.includes(url), `${url} is not among ${urls.join(', ')}`)
   const elsewhere = lan.discover('--interface', 'lo', '--timeout', '500ms')
   ensure(elsewhere.code === 69, `exit code ${elsewhere.code} on a network without a tracker`)
@@ -238,9 +238,9 @@ async function checkLeaderKill(lan: LanFixture): Promise<string> {
   const leader = await lan.waitForLeader()
   const measurement = await lan.checkWithFault(() => lan.replicas.kill(leader), isNotFrom(leader))
   await until('the sidecar logs that its replica is down', TIMEOUT_MS, async () =>
-    (await lan.fetchReadiness(leader.slot.host)).includes('no response from --replica'),
+    (await lan.fetchReadiness(leader.host)).includes('no response from --replica'),
   )
-  lan.replicas.restart(leader)
+  leader.restart()
   await lan.checkFaultFree()
   return measurement
 }
@@ -252,7 +252,7 @@ async function checkLeadershipTransfer(lan: LanFixture): Promise<string> {
   const move = async (): Promise<void> => {
     lan.sidecarOf(other.name).kill('SIGSTOP')
     await sleep(FAULT_FREE_PERIOD_MS)
-    await lan.replicas.callControlApi(leader, 'TransferLeadership', { member: other.name })
+    await leader.control('TransferLeadership', { member: other.name })
     await until('the replica becomes leader', TIMEOUT_MS, async () => (await lan.waitForLeader()) === other)
     await sleep(LEADER_WARMUP_MS)
     lan.sidecarOf(other.name).kill('SIGCONT')
@@ -263,14 +263,14 @@ async function checkLeadershipTransfer(lan: LanFixture): Promise<string> {
 }
 
 async function checkSidecarKill(lan: LanFixture): Promise<string> {
-  const { name, slot } = await lan.waitForLeader()
+  const { name, host } = await lan.waitForLeader()
   const program = lan.sidecarOf(name)
   const measurement = await lan.checkWithFault(
     async () => {
       program.kill('SIGKILL')
       await program.stop()
       await Promise.all(lan.clients.map((client) => getCheckedReport(client)))
-      lan.startSidecar(name, slot.host, lan.replicas.keyFile)
+      lan.startSidecar(name, host, lan.replicas.keyFile)
     },
     () => true,
   )
@@ -280,7 +280,7 @@ async function checkSidecarKill(lan: LanFixture): Promise<string> {
 
 async function checkInterfaceLoss(lan: LanFixture): Promise<string> {
   const leader = await lan.waitForLeader()
-  const { host } = leader.slot
+  const { host } = leader
   const measurement = await lan.checkWithFault(() => disconnectHost(host), isNotFrom(leader))
   connectHost(host)
   await until('the sidecar is back', TIMEOUT_MS, async () => (await lan.fetchReadiness(host)) === 'ok')
@@ -305,14 +305,14 @@ async function checkWrongKeyRejected(lan: LanFixture): Promise<undefined> {
   const { wrongKeyHost, replicas } = lan
   const [first] = replicas.all
   const keyFile = lan.prepareFile('wrong.key', `${'0123456789abcdef'.repeat(4)}\n`)
-  lan.startReplicaWithKey(keyFile, `${first!.slot.address}:5560`)
+  lan.startReplicaWithKey(keyFile, `${first!.address}:5560`)
   lan.startSidecar('wrong-key', wrongKeyHost, keyFile)
   await until('the replica with the wrong key is rejected', TIMEOUT_MS, async () =>
     (await lan.fetchReadiness(wrongKeyHost)).includes('not a cluster member'),
   )
   await lan.sidecarOf('wrong-key').stop()
   // A sidecar with the wrong key is also rejected when it is pointed at a cluster member.
-  lan.startSidecar('wrong-key', wrongKeyHost, keyFile, first!.slot.address)
+  lan.startSidecar('wrong-key', wrongKeyHost, keyFile, first!.address)
   await until('the sidecar with the wrong key is rejected', TIMEOUT_MS, async () =>
     (await lan.fetchReadiness(wrongKeyHost)).includes('different network key'),
   )
@@ -322,9 +322,9 @@ async function checkWrongKeyRejected(lan: LanFixture): Promise<undefined> {
 }
 
 const isNotFrom =
-  ({ slot }: Replica) =>
+  ({ host }: Replica) =>
   (by: string): boolean =>
-    by !== slot.host.address4 && by !== slot.host.address6
+    by !== host.address4 && by !== host.address6
 
 const command = suiteCommand(
   'lan',

@@ -4,48 +4,47 @@
 import { join } from 'node:path'
 import { Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { ensure, spawnSkep } from './commands.ts'
 import { runStep, type StepResult } from './conformance.ts'
-import { type RunningTracker, startCluster } from './trackers.ts'
+import type { RunningTracker } from './trackers.ts'
 
 const INFO_HASH = new Uint8Array(20).fill(80)
 const createGrpcClient = (port: number) =>
   createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
 
 export async function testClusterApi(_: RunningTracker, folder: string): Promise<StepResult[]> {
-  const cluster = await startCluster(join(folder, 'cluster'))
-  const { replicas, dataDir } = cluster
+  const dataDir = join(folder, 'cluster')
+  const cluster = await Replicas.startLocal(dataDir, 3, {
+    extraFlags: ['--keepalive=300ms', '--prefer-highest=off'],
+  })
   const steps: StepResult[] = []
   const step = async (name: string, run: () => Promise<unknown>): Promise<void> => {
     steps.push(await runStep(name, run))
   }
-  const [first, second, third] = replicas as [
-    (typeof replicas)[0],
-    (typeof replicas)[0],
-    (typeof replicas)[0],
-  ]
-  const endpoints = [first, second, third].map(({ http }) => `127.0.0.1:${http}`).join(',')
+  const [first, second, third] = cluster.all as [Replica, Replica, Replica]
+  const endpoints = cluster.all.map(({ httpPort }) => `127.0.0.1:${httpPort}`).join(',')
   const publication = { infoHash: INFO_HASH, name: 'of three', sizeBytes: 7n, peerId: INFO_HASH, port: 5001 }
   const watcher = spawnSkep('swarms', 'list', '--watch', '--json', '--http', endpoints, '--data-dir', dataDir)
   const next = async () => JSON.parse(await watcher.nextLine())
   try {
     await step('a torrent published at one replica is visible at another', async () => {
-      const { known } = await createGrpcClient(second.http).publish(publication)
+      const { known } = await createGrpcClient(second.httpPort).publish(publication)
       for (;;) {
         const { change, name } = await next()
         if (change === 'swarm') return ensure(name === 'of three' && !known, { name, known })
       }
     })
     await step('a watcher fails over to the next replica when its replica is killed', async () => {
-      first.kill()
+      await cluster.kill(first)
       while ((await next()).change !== 'reset');
       const { name } = await next()
       ensure(name === 'of three', `the watcher reports ${name}`)
     })
     await step('without a quorum, a call ends at its deadline and changes nothing', async () => {
-      third.kill()
-      const call = createGrpcClient(second.http).announce(
+      await cluster.kill(third)
+      const call = createGrpcClient(second.httpPort).announce(
         { ...publication, port: 5002, event: 1 },
         { timeoutMs: 700 },
       )

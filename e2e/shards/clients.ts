@@ -6,7 +6,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
-import type { LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import type { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -31,10 +31,7 @@ export async function newTorrentIn(cluster: ShardedCluster, shard: number): Prom
 }
 
 /** Runs `use` with a connected UDP client. */
-export async function withUdpClient<T>(
-  replica: LocalReplica,
-  use: (client: UdpClient) => Promise<T>,
-): Promise<T> {
+export async function withUdpClient<T>(replica: Replica, use: (client: UdpClient) => Promise<T>): Promise<T> {
   const client = await UdpClient.open(HOST, replica.udpPort)
   try {
     return await use(client)
@@ -43,13 +40,13 @@ export async function withUdpClient<T>(
   }
 }
 
-async function get(replica: LocalReplica, path: string): Promise<{ status: number; body: Uint8Array }> {
+async function get(replica: Replica, path: string): Promise<{ status: number; body: Uint8Array }> {
   const response = await fetch(`http://${HOST}:${replica.httpPort}${path}`)
   return { status: response.status, body: await response.bytes() }
 }
 
 export async function httpAnnounce(
-  replica: LocalReplica,
+  replica: Replica,
   fields: Partial<http.AnnounceRequest> & { readonly infoHash: Uint8Array },
   passkey = '',
 ) {
@@ -67,7 +64,7 @@ export async function httpAnnounce(
 }
 
 /** Scrapes over HTTP. Without info_hashes, it is a full scrape. */
-export async function httpScrape(replica: LocalReplica, infoHashes: readonly Uint8Array[], passkey = '') {
+export async function httpScrape(replica: Replica, infoHashes: readonly Uint8Array[], passkey = '') {
   const { status, body } = await get(
     replica,
     `${passkey && `/${passkey}`}/scrape?${http.scrapeQuery(infoHashes)}`,
@@ -76,7 +73,7 @@ export async function httpScrape(replica: LocalReplica, infoHashes: readonly Uin
   return { status, files: reply.kind === 'scrape' ? reply.files : new Map<string, http.ScrapeCounts>() }
 }
 
-export function rpcClient(replica: LocalReplica, token: string) {
+export function rpcClient(replica: Replica, token: string) {
   const authorize: Interceptor = (next) => (request) => {
     request.header.set('authorization', `Bearer ${token}`)
     return next(request)
@@ -96,12 +93,12 @@ export class Browser {
   private readonly socket: WebSocket
   private received: WebMessage[] = []
 
-  private constructor(replica: LocalReplica, passkey: string) {
+  private constructor(replica: Replica, passkey: string) {
     this.socket = new WebSocket(`ws://${HOST}:${replica.httpPort}${passkey && `/${passkey}`}/announce`)
     this.socket.onmessage = ({ data }) => this.received.push(JSON.parse(data))
   }
 
-  static async open(replica: LocalReplica, passkey = ''): Promise<Browser> {
+  static async open(replica: Replica, passkey = ''): Promise<Browser> {
     const browser = new Browser(replica, passkey)
     await once(browser.socket, 'open')
     return browser

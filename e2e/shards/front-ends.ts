@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { Code } from '@connectrpc/connect'
-import type { LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import type { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { httpGet, trackerStats } from '@skep/testing/harness/tracker.ts'
 import { announceRequest } from '@skep/testing/harness/udp-client.ts'
@@ -21,7 +21,7 @@ const newTorrentPerShard = (cluster: ShardedCluster) =>
   Promise.all([...cluster.shards.keys()].sort().map((shard) => newTorrentIn(cluster, shard)))
 
 /** Waits until the scrape at `replica` reports these numbers of leechers. A follower may lag briefly. */
-const waitForLeechers = (replica: LocalReplica, torrents: readonly Uint8Array[], counts: readonly number[]) =>
+const waitForLeechers = (replica: Replica, torrents: readonly Uint8Array[], counts: readonly number[]) =>
   until(`${replica.name} reports ${counts} leechers`, TIMEOUT_MS, async () => {
     const { files } = await httpScrape(replica, torrents)
     return torrents.every((hash, i) => files.get(hash.toHex())?.incomplete === counts[i])
@@ -194,7 +194,7 @@ async function measureRevocation(cluster: ShardedCluster, name: string, passkey:
   const torrents = await newTorrentPerShard(cluster)
   const startMs = performance.now()
   await cluster.control('RevokePasskey', { name })
-  const waitForRejection = (replica: LocalReplica, infoHash: Uint8Array) =>
+  const waitForRejection = (replica: Replica, infoHash: Uint8Array) =>
     until(
       `${replica.name} rejects the passkey`,
       TIMEOUT_MS,
@@ -208,7 +208,7 @@ async function measureRevocation(cluster: ShardedCluster, name: string, passkey:
     [...cluster.shards.keys()]
       .sort()
       .flatMap((id, i) =>
-        cluster.shards.get(id)!.replicas.map((replica) => waitForRejection(replica, torrents[i]!)),
+        cluster.shards.get(id)!.all.map((replica) => waitForRejection(replica, torrents[i]!)),
       ),
   )
   return performance.now() - startMs
@@ -217,8 +217,8 @@ async function measureRevocation(cluster: ShardedCluster, name: string, passkey:
 /** Kills all but one replica of a shard. Only its own torrents may be affected, at any replica. */
 export async function checkShardWithoutQuorum(cluster: ShardedCluster, shard: number): Promise<void> {
   const healthyShard = [...cluster.shards.keys()].sort().findLast((id) => id !== shard)!
-  const [survivor, ...killed] = cluster.shards.get(shard)!.replicas as [LocalReplica, ...LocalReplica[]]
-  const other = cluster.shards.get(healthyShard)!.replicas[0]!
+  const [survivor, ...killed] = cluster.shards.get(shard)!.all as [Replica, ...Replica[]]
+  const other = cluster.shards.get(healthyShard)!.all[0]!
   const [lost, healthy] = [await newTorrentIn(cluster, shard), await newTorrentIn(cluster, healthyShard)]
   const browser = await Browser.open(other)
   await browser.announce(lost)
@@ -242,7 +242,7 @@ export async function checkShardWithoutQuorum(cluster: ShardedCluster, shard: nu
 }
 
 async function checkDuringOutage(
-  replica: LocalReplica,
+  replica: Replica,
   token: string,
   lost: Uint8Array<ArrayBuffer>,
   healthy: Uint8Array<ArrayBuffer>,

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
-import type { LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import type { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { STALENESS_BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
 import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
@@ -18,7 +18,7 @@ const ACKS_BEFORE_CHANGE = 200
 const SOURCE_ADDRESSES = ['127.0.1.1', '127.0.1.2', '127.0.1.3', '127.0.1.4']
 const BUSY_RATE_PER_LEADER = 600
 
-const endpointOf = ({ name, udpPort }: LocalReplica): ReplicaEndpoint => ({
+const endpointOf = ({ name, udpPort }: Replica): ReplicaEndpoint => ({
   name,
   address: HOST,
   port: udpPort,
@@ -31,9 +31,9 @@ export class Resharding {
   private readonly client: ClusterClient
   private readonly users: Users
   /** Replicas that are killed, and so get no requests. */
-  private readonly unavailable = new Set<LocalReplica>()
+  private readonly unavailable = new Set<Replica>()
   /** The replica with the browser and the watch, which is not killed. */
-  private spared: LocalReplica | null = null
+  private spared: Replica | null = null
 
   constructor(cluster: ShardedCluster, seed: number, rate: number) {
     this.cluster = cluster
@@ -94,7 +94,7 @@ export class Resharding {
   private async underLoad(change: () => Promise<void>): Promise<string> {
     const { cluster, users, client } = this
     const leader = await cluster.shards.get(0)!.waitForLeader()
-    const follower = cluster.shards.get(0)!.replicas.find((replica) => replica !== leader)!
+    const follower = cluster.shards.get(0)!.all.find((replica) => replica !== leader)!
     const torrents = Array.from({ length: BROWSER_TORRENT_COUNT }, randomId)
     const browser = await Browser.open(follower)
     await Promise.all(torrents.map((infoHash) => browser.announce(infoHash)))
@@ -126,7 +126,7 @@ export class Resharding {
     assert.ok(planned > 0, 'the migration ended before a leader was killed')
     await cluster.waitForShards('a slot has moved', ({ pendingSlots = 0 }) => pendingSlots < planned)
     const killAndRestart = async (shard: number): Promise<void> => {
-      const { replicas } = cluster.shards.get(shard)!
+      const replicas = cluster.shards.get(shard)!.all
       const leader = await cluster.shards.get(shard)!.waitForLeader()
       const victim = leader === this.spared ? replicas.find((replica) => replica !== leader)! : leader
       this.unavailable.add(victim)
@@ -141,7 +141,7 @@ export class Resharding {
 }
 
 /** Checks that a browser that has not announced again gets offers in all its swarms. */
-async function checkBrowserIsReachable(browser: Browser, at: LocalReplica, torrents: readonly Uint8Array[]) {
+async function checkBrowserIsReachable(browser: Browser, at: Replica, torrents: readonly Uint8Array[]) {
   const newcomer = await Browser.open(at)
   await until('the browser is in all its swarms', TIMEOUT_MS, async () => {
     const files = await newcomer.scrape(torrents)
@@ -152,7 +152,7 @@ async function checkBrowserIsReachable(browser: Browser, at: LocalReplica, torre
 }
 
 /** Keeps one WatchSwarms stream open. Like the web UI, it opens another if a shard is unavailable. */
-function watchSeeders(replica: LocalReplica, token: string, infoHashes: Uint8Array<ArrayBuffer>[]) {
+function watchSeeders(replica: Replica, token: string, infoHashes: Uint8Array<ArrayBuffer>[]) {
   const seedersByHash = new Map<string, number>()
   const stop = new AbortController()
   const watch = async (): Promise<void> => {

@@ -33,7 +33,7 @@ export async function downloadDuringMigration(
 ): Promise<string> {
   await cluster.startShard(shard, 1)
   const slowDownTarget = (durationMs: number) =>
-    cluster.shards.get(shard)!.replicas[0]!.control('InjectFault', {
+    cluster.shards.get(shard)!.all[0]!.control('InjectFault', {
       own: 'OWN_FAULT_SLOW_DISK',
       delayMs: TARGET_DISK_DELAY_MS,
       durationMs,

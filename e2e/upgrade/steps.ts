@@ -193,12 +193,12 @@ class UpgradeRun {
     const what = `the older version refuses to start as ${replica.name}`
     await this.runStep(what, async () => {
       drainingReplicas.add(replica)
-      await replicas.callControlApi(replica, 'Drain', { forMs: DRAIN_MS })
+      await replica.control('Drain', { forMs: DRAIN_MS })
       await this.client.waitForOutstanding([replica.name])
       replica.fault = 'killed'
       await this.stopReplica(replica)
       replica.tree = older
-      replicas.restart(replica)
+      replica.restart()
       replica.fault = 'killed'
       const end = await until(`${what}: the process exits`, RECOVERY_TIMEOUT_MS, () =>
         replica.program.ended(),
@@ -207,7 +207,7 @@ class UpgradeRun {
         throw new Error(`${what}: the process exited with code 0 instead of an error`)
       this.notes.push(`${what}, ${end}: ${logMessage(logTail(join(folder, `${replica.name}.log`), 1))}`)
       replica.tree = THIS_TREE
-      replicas.restart(replica)
+      replica.restart()
       drainingReplicas.delete(replica)
     })
   }
@@ -300,13 +300,13 @@ class UpgradeRun {
       if (how === 'killed') await replicas.kill(replica)
       else {
         drainingReplicas.add(replica)
-        await replicas.callControlApi(replica, 'Drain', { forMs: DRAIN_MS })
+        await replica.control('Drain', { forMs: DRAIN_MS })
         await this.client.waitForOutstanding([replica.name])
         replica.fault = 'killed'
         await this.stopReplica(replica)
       }
       replica.tree = tree
-      replicas.restart(replica)
+      replica.restart()
       drainingReplicas.delete(replica)
     }
     await this.runStep(what, act, how === 'killed')
@@ -361,7 +361,7 @@ class UpgradeRun {
     const file = join(this.options.folder, name)
     const leader = await this.waitForLeader()
     return await this.users.withLoadPaused(async () => {
-      const { address } = leader.slot
+      const { address } = leader
       const connectionFlags = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
       await runSkep(['ctl', 'snapshot', 'save', file, ...connectionFlags], { tree })
       const stats = await trackerStats({ httpPort: 8168 }, address)

@@ -41,8 +41,8 @@ async function transferFile(
 }
 
 /** Returns a replica's WebSocket counters, or its log tail if it does not respond. */
-async function describeReplica({ name, slot, program }: Replica): Promise<string> {
-  const stats = await trackerStats({ httpPort: 8168 }, slot.address)
+async function describeReplica({ name, address, program }: Replica): Promise<string> {
+  const stats = await trackerStats({ httpPort: 8168 }, address)
   if (stats === undefined) return `${name}: ${logTail(program.log)}`
   const { seeders, leechers, webSocket } = stats
   const counted = Object.entries(webSocket).filter(([, count]) => count > 0)
@@ -55,7 +55,7 @@ function buildSteps(
   node: WebTorrentPeer,
   pages: BrowserPeerFactory | undefined,
 ): Step[] {
-  const [first, second, third] = replicas.all.map(({ slot }) => `ws://${slot.address}:8168/announce`) as [
+  const [first, second, third] = replicas.all.map(({ address }) => `ws://${address}:8168/announce`) as [
     string,
     string,
     string,
@@ -79,7 +79,7 @@ function buildSteps(
       run: async () => {
         const [a, b] = await open
         const infoHash = await transferFile(a!, [first, third], b!, [second], 5)
-        const { address } = replicas.all[2]!.slot
+        const { address } = replicas.all[2]!
         await until(
           'a UDP scrape counts two seeders',
           10_000,

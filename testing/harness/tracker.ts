@@ -1,7 +1,7 @@
 // Starts a tracker as a child process through its normal command line, and queries it over HTTP.
 
 import { hkdfSync, randomBytes } from 'node:crypto'
-import { writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { type Program, type ProgramOptions, startProgram, toFlags } from './processes.ts'
 import { type SkepOptions, skepCommand } from './skep.ts'
 
@@ -92,10 +92,10 @@ export async function trackerStats(
   return text === undefined ? undefined : (JSON.parse(text) as Stats)
 }
 
-/** Writes a new network key to `path`. Returns the control API token that is derived from it. */
+/** Writes a network key to `path` unless it has one. Returns the control API token derived from the key. */
 export function writeNetworkKey(path: string): string {
-  const key = randomBytes(32).toString('hex')
-  writeFileSync(path, `${key}\n`, { mode: 0o600 })
+  if (!existsSync(path)) writeFileSync(path, `${randomBytes(32).toString('hex')}\n`, { mode: 0o600 })
+  const key = readFileSync(path, 'utf8').trim()
   return Buffer.from(hkdfSync('sha256', key, '', 'skep control api v1', 32)).toString('base64url')
 }
 

@@ -4,17 +4,19 @@
 import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Host, HUB_IPV4_ADDRESS, HUB_IPV6_ADDRESS, loopback } from '@skep/testing/harness/network.ts'
-import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { logTail, type Program } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, sha256Of, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import type { Client, Transport } from './programs.ts'
+import { type Client, startClient, type Transport } from './programs.ts'
 
 export const UDP_PORT = 6969
 export const HTTP_PORT = 8168
 /** A tracker host name that resolves only to an IPv6 address. */
 export const IPV6_TRACKER_HOSTNAME = 'tracker6.test'
+/** With short intervals, the first client to announce soon learns of the others. */
+export const SHORT_INTERVAL_FLAGS = ['--interval=30s', '--interval-max=60s', '--interval-min=5s']
 const LARGE_CONTENT_BYTES = 64 << 20
 const SMALL_CONTENT_BYTES = 4 << 20
 /** Time allowed for a seeder to announce. Clients verify the file first. */
@@ -91,55 +93,52 @@ export async function hasContent(path: string, content: Content): Promise<true |
   return (await sha256Of(path)) === content.sha256 ? true : undefined
 }
 
-/** Runs one pair and returns the elapsed seconds. `hosts` holds the seeder's host, then the downloader's. */
-export async function runPair(
-  run: PairRun,
+/** Runs one pair against the tracker on this host. `hosts` holds the seeder's host, then the downloader's. */
+export function runPair(run: PairRun, number: number, folder: string, hosts: readonly Host[]): Promise<void> {
+  const sides = [run.seeder, run.leecher].map((client, i) => ({
+    client,
+    host: run.local ? loopback : hosts[i]!,
+    url: announceUrl(run),
+  }))
+  return transfer(sides, number, folder, '127.0.0.1', run.bytes)
+}
+
+/** Transfers a file from the first side to the second, each of which announces to its `url`. */
+export async function transfer(
+  sides: readonly { client: Client; host: Host; url: string }[],
   number: number,
   folder: string,
-  hosts: readonly Host[],
-): Promise<number> {
+  trackerAddress: string,
+  bytes = SMALL_CONTENT_BYTES,
+): Promise<void> {
   const here = join(folder, `run-${number}`)
   const [from, to] = [join(here, 'from'), join(here, 'to')]
-  for (const path of [from, to]) mkdirSync(path, { recursive: true })
+  mkdirSync(from, { recursive: true })
   const name = `content-${number}.bin`
-  const content = await makeContent(join(from, name), name, run.bytes, 1000 + number)
-  const torrent = join(here, 'content.torrent')
-  writeTorrent(torrent, content, [announceUrl(run)])
+  const content = await makeContent(join(from, name), name, bytes, 1000 + number)
   const programs: Program[] = []
-  const start = (client: Client, side: 'seeder' | 'leecher'): Program => {
-    const seeding = side === 'seeder'
-    const host = run.local ? loopback : hosts[seeding ? 0 : 1]!
-    const task = {
-      host,
-      torrent,
-      content: seeding ? from : to,
-      home: join(here, side),
-      port: FIRST_PORT + 2 * number + (seeding ? 0 : 1),
-      seeding,
-    }
-    const command = [...host.enter, ...client.command(task)]
-    const environment = { ...process.env, HOME: join(here, side), TERM: 'xterm' }
-    const program = startProgram(command, { log: join(here, `${side}.log`), env: environment })
-    programs.push(program)
-    return program
+  const start = (side: 0 | 1): Program => {
+    const { client, host, url } = sides[side]!
+    const seeding = side === 0
+    const home = join(here, seeding ? 'seeder' : 'leecher')
+    const [torrent, port] = [`${home}.torrent`, FIRST_PORT + 2 * number + side]
+    writeTorrent(torrent, content, [url])
+    programs[side] = startClient(client, { host, torrent, content: seeding ? from : to, home, port, seeding })
+    return programs[side]
   }
-  const begin = performance.now()
   try {
-    const seeder = start(run.seeder, 'seeder')
-    await until(`${run.seeder.name} announces itself as a seeder`, SEEDER_TIMEOUT_MS, async () => {
-      if (seeder.ended() !== undefined) throw new Error(`${run.seeder.name} exited: ${seeder.ended()}`)
-      const counts = await scrape('127.0.0.1', UDP_PORT, content.infoHash)
+    await start(0).until('the seeder announces itself', SEEDER_TIMEOUT_MS, async () => {
+      const counts = await scrape(trackerAddress, UDP_PORT, content.infoHash)
       return counts !== undefined && counts.seeders > 0
     })
-    const leecher = start(run.leecher, 'leecher')
-    await until(`${run.leecher.name} downloads`, DOWNLOAD_TIMEOUT_MS, async () => {
+    const leecher = start(1)
+    await until('the download completes', DOWNLOAD_TIMEOUT_MS, async () => {
       const there = await hasContent(join(to, name), content)
       if (there !== undefined || leecher.ended() === undefined) return there
       // Some clients exit on completion, so the file may have been finished since the last check.
       if ((await hasContent(join(to, name), content)) === true) return true
-      throw new Error(`${run.leecher.name} exited: ${leecher.ended()}`)
+      throw new Error(`the downloader exited: ${leecher.ended()}`)
     })
-    return (performance.now() - begin) / 1000
   } catch (error) {
     const tails = programs.map(({ log }) => `--- ${log}\n${logTail(log)}`).join('\n')
     throw new Error(`${(error as Error).message}\n${tails}`)
@@ -156,16 +155,7 @@ export async function startClientTracker(folder: string): Promise<Program> {
     udpPort: UDP_PORT,
     httpPort: HTTP_PORT,
     hosts: ['0.0.0.0', '::'],
-    extraFlags: [
-      '--allow-private-ips',
-      'on',
-      '--interval',
-      '30s',
-      '--interval-max',
-      '60s',
-      '--interval-min',
-      '5s',
-    ],
+    extraFlags: ['--allow-private-ips', 'on', ...SHORT_INTERVAL_FLAGS],
   })
   await waitForTrackerReady(tracker)
   return tracker.program

@@ -6,7 +6,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
+import { hasProgram, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 
 export type ClientTask = {
@@ -34,6 +34,14 @@ export type Client = {
   /** True if the client ignores trackers on 127.0.0.0/8 and therefore needs its own network namespace. */
   readonly needsHost: boolean
   command(task: ClientTask): readonly string[]
+}
+
+/** Starts a client on the task's host. Its log is next to its home directory. */
+export function startClient(client: Client, task: ClientTask): Program {
+  const { host, home, content } = task
+  for (const path of [home, content]) mkdirSync(path, { recursive: true })
+  const env = { ...process.env, HOME: home, TERM: 'xterm' }
+  return startProgram([...host.enter, ...client.command(task)], { log: `${home}.log`, env })
 }
 
 const aria2: Client = {

@@ -1,7 +1,7 @@
 // Drives UDP load against several replicas from one thread, and measures their cost over a time window. The
 // generator shares cores with the replicas, so it sleeps briefly when idle instead of spinning.
 
-import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { Generator } from '../../generator/generator.ts'
 import { responseCount } from '../../generator/measure.ts'
 import { buildModel, type PopulationShape } from '../../generator/model.ts'
@@ -43,7 +43,7 @@ export const clusterWorkload = (joinsPermille: number, more: Partial<Workload> =
  * distinct.
  */
 export async function openGenerators(
-  members: readonly LocalReplica[],
+  members: readonly Replica[],
   shape: Omit<PopulationShape, 'seed'>,
   seed: number,
 ): Promise<Generator[]> {
@@ -132,7 +132,7 @@ export type ClusterMeasurement = {
 }
 
 export async function measureCluster(
-  cluster: LocalCluster,
+  cluster: Replicas,
   loads: readonly Generator[],
   work: Workload,
   window: { warmUpMs: number; durationMs: number },

@@ -1,7 +1,7 @@
 // Measures the cost of replication: announces that add peers, a mixed workload compared with a single
 // replica, and the bytes added to the log and the replica links. The goals are in report.ts.
 
-import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import type { Generator } from '../../generator/generator.ts'
 import type { PopulationShape } from '../../generator/model.ts'
@@ -78,7 +78,7 @@ const medianRow = (name: string, rounds: readonly ClusterMeasurement[]): Cluster
 
 /** Runs an unmeasured window in which every response is verified. Throws if any is wrong. */
 async function verifyResponses(
-  cluster: LocalCluster,
+  cluster: Replicas,
   loads: readonly Generator[],
   work: Workload,
 ): Promise<void> {
@@ -97,7 +97,7 @@ async function verifyResponses(
   )
 }
 
-type ClusterUnderLoad = { readonly cluster: LocalCluster; readonly generators: Generator[] }
+type ClusterUnderLoad = { readonly cluster: Replicas; readonly generators: Generator[] }
 
 /**
  * Calls `use` with preloaded clusters of the given sizes, first from this checkout and then from the other
@@ -118,7 +118,7 @@ async function withComparedClusters<T>(
           generators: [],
         }
         sides.push(side)
-        side.generators.push(...(await openGenerators(side.cluster.replicas, shapeOf(replicas), seed)))
+        side.generators.push(...(await openGenerators(side.cluster.all, shapeOf(replicas), seed)))
       }
     return await use(sides)
   } finally {
@@ -162,7 +162,7 @@ export const medianRoundRatio = (
 ): number => median(a.rounds.map((window, i) => window[what] / b.rounds[i]![what]))
 
 async function withLeaderOnlyLoad({ cluster, generators }: ClusterUnderLoad): Promise<ClusterUnderLoad> {
-  return { cluster, generators: [generators[cluster.replicas.indexOf(await cluster.waitForLeader())]!] }
+  return { cluster, generators: [generators[cluster.all.indexOf(await cluster.waitForLeader())]!] }
 }
 
 /**
@@ -265,7 +265,7 @@ type ReplicationCounters = {
   refreshes: number
 }
 
-async function readCounters(leader: LocalReplica): Promise<ReplicationCounters> {
+async function readCounters(leader: Replica): Promise<ReplicationCounters> {
   const stats = await trackerStats(leader)
   const sent = await fetchMetric(leader, 'skep_link_bytes_total', 'direction="sent"')
   const received = await fetchMetric(leader, 'skep_link_bytes_total', 'direction="received"')
@@ -282,9 +282,9 @@ export async function measureReplicationBytes(settings: ClusterSettings): Promis
   const cluster = await openCluster(settings.folder, settings.replicas, LONG_LOG_FLAGS)
   const loads: Generator[] = []
   try {
-    loads.push(...(await openGenerators(cluster.replicas, LARGE_POPULATION, settings.seed)))
+    loads.push(...(await openGenerators(cluster.all, LARGE_POPULATION, settings.seed)))
     const leader = await cluster.waitForLeader()
-    const leaderLoads = [loads[cluster.replicas.indexOf(leader)]!]
+    const leaderLoads = [loads[cluster.all.indexOf(leader)]!]
     const paced = (joinsPermille: number): Workload =>
       clusterWorkload(joinsPermille, {
         rate: BYTES_TEST_REQUESTS_PER_SECOND,

@@ -5,7 +5,7 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { announceRequest } from '@skep/testing/harness/udp-client.ts'
 import { decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { median } from '../../stats/statistics.ts'
@@ -35,7 +35,7 @@ const LEADERSHIP_TRANSFER_MS = 1500
 
 type ProbeRequest = { readonly isNewPeerAnnounce: boolean; readonly sentAtMs: number; respondedAtMs: number }
 type MemberProbe = {
-  readonly member: LocalReplica
+  readonly member: Replica
   readonly sockets: readonly Socket[]
   readonly requestCount: Map<number, ProbeRequest>
   sentRequests: ProbeRequest[]
@@ -51,7 +51,7 @@ class ClusterProbe {
   private timer: NodeJS.Timeout | undefined
   private nextSendAtMs = 0
 
-  async start(members: readonly LocalReplica[]): Promise<void> {
+  async start(members: readonly Replica[]): Promise<void> {
     for (const member of members) {
       const sockets = Array.from({ length: SOCKETS_PER_REPLICA }, () => createSocket('udp4'))
       const target: MemberProbe = {
@@ -80,7 +80,7 @@ class ClusterProbe {
     for (const { sockets } of this.probes) for (const socket of sockets) socket.close()
   }
 
-  probeFor(member: LocalReplica): MemberProbe {
+  probeFor(member: Replica): MemberProbe {
     return this.probes.find((target) => target.member === member)!
   }
 
@@ -195,13 +195,13 @@ export async function measureOutage(settings: ClusterSettings, keepaliveMs: numb
   const [outageMs, writeOutageMs]: [number[], number[]] = [[], []]
   let [unansweredRequestCount, requestCount] = [0, 0]
   try {
-    await probe.start(cluster.replicas)
+    await probe.start(cluster.all)
     await sleep(BASELINE_MS)
     for (let kill = 0; kill < settings.leaderKillCount; kill++) {
       const leader = await cluster.waitForLeader()
       probe.clearRequests()
       await sleep(200)
-      const survivors = cluster.replicas
+      const survivors = cluster.all
         .filter((member) => member !== leader)
         .map((member) => probe.probeFor(member))
       const killedMs = performance.now()
@@ -287,7 +287,7 @@ export type LeadershipTransferRow = {
 /** Measures planned leadership transfers under load. */
 export async function measureLeadershipTransfer(settings: ClusterSettings): Promise<LeadershipTransferRow> {
   settings.print('== planned leadership transfer')
-  const cluster: LocalCluster = await openCluster(settings.folder, settings.replicas)
+  const cluster: Replicas = await openCluster(settings.folder, settings.replicas)
   const probe = new ClusterProbe()
   const [addedLatencyMs, maxLatencyMs, maxLatencyBeforeTransferMs]: [number[], number[], number[]] = [
     [],
@@ -296,11 +296,11 @@ export async function measureLeadershipTransfer(settings: ClusterSettings): Prom
   ]
   let [requestCount, unansweredRequestCount] = [0, 0]
   try {
-    await probe.start(cluster.replicas)
+    await probe.start(cluster.all)
     await sleep(BASELINE_MS)
     for (let move = 0; move < settings.leadershipTransferCount; move++) {
       const leader = await cluster.waitForLeader()
-      const others = cluster.replicas.filter((member) => member !== leader)
+      const others = cluster.all.filter((member) => member !== leader)
       const to = others[move % others.length]!
       probe.clearRequests()
       await sleep(LEADERSHIP_TRANSFER_MS)

@@ -2,7 +2,7 @@
 
 import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
-import { LocalCluster, type LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { toFlags } from '@skep/testing/harness/processes.ts'
 import { THIS_TREE } from '@skep/testing/harness/release.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
@@ -23,17 +23,17 @@ export const openCluster = (
   count: number,
   more: readonly string[] = [],
   root?: string,
-): Promise<LocalCluster> =>
-  LocalCluster.start(mkdtempSync(join(folder, `cluster-of-${count}-`)), count, {
+): Promise<Replicas> =>
+  Replicas.startLocal(mkdtempSync(join(folder, `cluster-of-${count}-`)), count, {
     extraFlags: [...TRACKER_FLAGS, ...more],
     tree: root === undefined ? THIS_TREE : { ...THIS_TREE, root },
     detached: false,
   })
 
-export const pidsOf = ({ replicas }: LocalCluster): number[] => replicas.map(({ program }) => program.pid)
+export const pidsOf = ({ replicas }: Replicas): number[] => replicas.map(({ program }) => program.pid)
 
 /** Returns the value of the first series in /metrics with this name whose line contains `label`, or NaN. */
-export async function fetchMetric({ httpPort }: LocalReplica, name: string, label = ''): Promise<number> {
+export async function fetchMetric({ httpPort }: Replica, name: string, label = ''): Promise<number> {
   const text = (await httpGet(`http://127.0.0.1:${httpPort}/metrics`)) ?? ''
   const line = text.split('\n').find((each) => each.startsWith(name) && each.includes(label))
   return Number(line?.split(' ').at(-1) ?? Number.NaN)

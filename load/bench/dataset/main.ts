@@ -133,7 +133,7 @@ async function distribute(setup: Setup, scene: Scene, name: string): Promise<Res
     if (hash('sha256', copy) !== hash('sha256', content))
       throw new Error(`the copy on ${host.address} differs`)
   }
-  if (scene === 'leader-killed') replicas.restart(leader)
+  if (scene === 'leader-killed') leader.restart()
   if (victim !== null) victim.program = startAgent(victim)
   await Promise.all(agents.map(waitForAgent))
   cluster.deleteTorrent(name)

@@ -177,7 +177,7 @@ function leaderLossDetectedAt(replicas: Replicas, followers: readonly Replica[],
     const result = spawnSync(
       process.execPath,
       [
-        ...[SKEP_SCRIPT, 'ctl', 'events', '--json', '--control-host', each.slot.address],
+        ...[SKEP_SCRIPT, 'ctl', 'events', '--json', '--control-host', each.address],
         ...['--network-key-file', replicas.keyFile],
       ],
       { encoding: 'utf8' },

@@ -35,7 +35,7 @@ async function killAndRestart(
   await Promise.all(which.map((each) => replicas.kill(each)))
   await sleep(FAULT_DURATION_MS)
   addTimelineMark(`${names} started`)
-  for (const each of which) replicas.restart(each)
+  for (const each of which) each.restart()
 }
 
 export const SCENARIOS: Readonly<Record<string, FailureScenario>> = {
@@ -76,7 +76,7 @@ export const SCENARIOS: Readonly<Record<string, FailureScenario>> = {
     losesLeader: false,
     async run({ replicas, leader, addTimelineMark }) {
       addTimelineMark(`writes of ${leader.name} take ${SLOW_DISK_LATENCY_MS} ms longer`)
-      await replicas.callControlApi(leader, 'InjectFault', {
+      await leader.control('InjectFault', {
         own: 'OWN_FAULT_SLOW_DISK',
         delayMs: SLOW_DISK_LATENCY_MS,
         durationMs: FAULT_DURATION_MS,
@@ -92,7 +92,7 @@ export const SCENARIOS: Readonly<Record<string, FailureScenario>> = {
       for (const each of [...followers, leader]) {
         addTimelineMark(`${each.name} restarted`)
         await replicas.stopCleanly(each)
-        replicas.restart(each)
+        each.restart()
         await waitUntilRecovered()
       }
     },

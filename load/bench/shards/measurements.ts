@@ -1,7 +1,7 @@
 // The measurements of `npm run bench -- shards`. Every shard has one replica, and all run on this machine.
 
 import { join } from 'node:path'
-import type { LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import type { Tree } from '@skep/testing/harness/release.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
@@ -54,7 +54,7 @@ export type Row = {
 
 const infoHashOf = (torrent: number): Uint8Array =>
   POPULATION.infoHashes.subarray(torrent * 20, torrent * 20 + 20)
-const portsOf = (replicas: readonly LocalReplica[]): number[] => replicas.map(({ udpPort }) => udpPort)
+const portsOf = (replicas: readonly Replica[]): number[] => replicas.map(({ udpPort }) => udpPort)
 
 /** Announces of peers that are new to one cluster. */
 class Joins {
@@ -75,7 +75,7 @@ const knownPeerOf = (torrents: readonly number[], n: number, event: number): Ann
   event,
 })
 
-const addKnownPeers = (replica: LocalReplica, torrents: readonly number[]) =>
+const addKnownPeers = (replica: Replica, torrents: readonly number[]) =>
   runLoad(POPULATION, {
     ...CLOSED_LOOP,
     ports: [replica.udpPort],
@@ -121,8 +121,8 @@ export class Clusters {
 
 /** A load at a fixed rate. The CPU time of `charged` is divided by the number of responses. */
 type Side = {
-  readonly targets: readonly LocalReplica[]
-  readonly charged: readonly LocalReplica[]
+  readonly targets: readonly Replica[]
+  readonly charged: readonly Replica[]
   readonly rate: number
   readonly next: (n: number) => Announce
 }
@@ -232,7 +232,7 @@ export async function measureJoinsAndMemory(settings: Settings): Promise<Row[]> 
   ]
 }
 
-const tableBytesOf = async ({ httpPort }: LocalReplica): Promise<number> =>
+const tableBytesOf = async ({ httpPort }: Replica): Promise<number> =>
   JSON.parse((await httpGet(`http://127.0.0.1:${httpPort}/stats`))!).bytesInUse
 
 /** The slot and the shard of each of LOCATED_TORRENTS, in the cluster with four shards. */

@@ -1,48 +1,67 @@
-// Manages the replica processes of a test cluster: start, kill, stop, partition and control API calls. As
-// root, each replica has its own network namespace. The caller chooses the faults, and
-// history.ts checks the responses.
+// The cluster launcher for tests and benchmarks: it starts, kills, stops and partitions replica processes. They
+// run either on test hosts with the default ports, or on free loopback ports (`startLocal`).
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { dropTrafficTo, type Host } from '../network.ts'
-import type { Program } from '../processes.ts'
+import { dropTrafficTo, type Host, loopback } from '../network.ts'
+import { freeFixedPorts } from '../ports.ts'
+import type { Flags, Program } from '../processes.ts'
 import { toFlags } from '../processes.ts'
 import { THIS_TREE, type Tree } from '../release.ts'
-import { callControl, startTracker, writeNetworkKey } from '../tracker.ts'
+import { callControl, startTracker, trackerStats, waitForTrackerReady, writeNetworkKey } from '../tracker.ts'
 import { until } from '../wait.ts'
 import type { ReplicaEndpoint } from './client.ts'
 
-const UDP_PORT = 6969
-const HTTP_PORT = 8168
-const CONTROL_PORT = 8169
-const REPLICA_PORT = 5560
+const DEFAULT_PORTS = {
+  udpPort: 6969,
+  httpPort: 8168,
+  controlPort: 8169,
+  replicaPort: 5560,
+  proxiedUdpPort: 5557,
+}
+/** Flags of replicas on test hosts, which are the ones that get faults. */
+const HOST_FLAGS = {
+  'allow-private-ips': 'on',
+  'allow-faults': 'on',
+  'udp-max-response-size': '1472B',
+  memory: '64MiB',
+  // A small log size, so that snapshots are taken and sent during the run.
+  'snapshot-log-size': '1MiB',
+}
 /** Size of each replica's tmpfs. It holds several snapshots at a log size of 1 MiB. */
 const DISK_BYTES = 96 << 20
 /** Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout. */
 const STABILIZE_TIMEOUT_MS = 180_000
+const ELECTION_TIMEOUT_MS = 120_000
 
-/**
- * A slot for one replica: host, address and data folder. `small` is true if the folder is a tmpfs that tests
- * can fill.
- */
-export type ReplicaSlot = {
+/** The place of one replica. */
+type ReplicaSlot = Readonly<typeof DEFAULT_PORTS> & {
   readonly host: Host
   readonly address: string
+  /** The parent of the data directory. */
   readonly folder: string
-  small: boolean
+  /** True if the folder is a tmpfs that tests can fill. */
+  readonly small: boolean
+  readonly flags: Flags
 }
 
+export type LocalOptions = Partial<Pick<Replicas, 'extraFlags' | 'tree' | 'detached'>>
+
 export type ReplicaCondition = 'killed' | 'starting' | 'paused' | 'cut' | 'full' | 'leaving'
-export type Replica = {
+export type Replica = ReplicaSlot & {
   readonly name: string
-  readonly slot: ReplicaSlot
-  readonly args: readonly string[]
+  /** The flags with which the replica bootstraps or joins. */
+  args: readonly string[]
   /** Source tree of the version that the replica runs. */
   tree: Tree
   program: Program
   /** The injected fault or transition that the replica is in, or undefined if it should be healthy. */
   fault: ReplicaCondition | undefined
+  /** Starts a new process with the same flags and data. The previous one must have ended. */
+  restart(): void
+  /** Calls a control API method. Throws with the response body if the call fails. */
+  control<T>(method: string, request?: object): Promise<T>
 }
 
 export type Status = {
@@ -92,27 +111,67 @@ export class Replicas {
   flagsOf: (tree: Tree, flags: readonly string[]) => readonly string[] = (_, flags) => flags
   private readonly freeSlots: ReplicaSlot[]
   readonly keyFile: string
-  private readonly token: string
+  /** The control API token that is derived from the network key. */
+  readonly token: string
 
   constructor(folder: string, hosts: readonly Host[], alone: boolean, more: readonly string[]) {
+    mkdirSync(folder, { recursive: true })
     this.folder = folder
     this.hasNamespaces = !alone
     this.extraFlags = more
     this.keyFile = join(folder, 'network.key')
     this.token = writeNetworkKey(this.keyFile)
     this.freeSlots = hosts.map((host, i) => {
-      const slot = { host, address: host.address4, folder: join(folder, `disk-${i}`), small: false }
-      mkdirSync(slot.folder)
-      slot.small = !alone && mountTmpfs(slot.folder)
-      return slot
+      const [address, disk] = [host.address4, join(folder, `disk-${i}`)]
+      mkdirSync(disk)
+      const flags = { ...HOST_FLAGS, 'replica-address': `${address}:${DEFAULT_PORTS.replicaPort}` }
+      return { ...DEFAULT_PORTS, host, address, flags, folder: disk, small: !alone && mountTmpfs(disk) }
     })
   }
 
-  /** Bootstraps a cluster of `count` replicas, named r0, r1 and so on. */
-  bootstrap(count: number): void {
+  /**
+   * Starts `count` replicas on free loopback ports, which needs no root, and waits until all are ready. Shards
+   * share a folder and its network key, and each has its own `shardPrefix` for the names of its replicas.
+   */
+  static async startLocal(
+    folder: string,
+    count: number,
+    options: LocalOptions = {},
+    shardPrefix = '',
+  ): Promise<Replicas> {
+    const replicas = Object.assign(new Replicas(folder, [], true, []), options)
+    for (let i = 0; i < count; i++) {
+      const ports = { ...DEFAULT_PORTS }
+      for (const name of Object.keys(ports) as (keyof typeof ports)[])
+        ports[name] = (await freeFixedPorts(1))[0]!
+      const flags = {
+        'health-port': 0,
+        'proxied-udp-port': shardPrefix === '' ? 0 : ports.proxiedUdpPort,
+        memory: '16MiB',
+      }
+      replicas.freeSlots.push({
+        ...ports,
+        host: loopback,
+        address: loopback.address4,
+        folder,
+        small: false,
+        flags,
+      })
+    }
+    if (count === 1 && shardPrefix === '') replicas.add('r0', replicas.freeSlots.pop()!, [])
+    else replicas.bootstrap(count, shardPrefix)
+    await replicas.waitUntilReady().catch(async (error: Error) => {
+      await replicas.stop()
+      throw error
+    })
+    return replicas
+  }
+
+  /** Bootstraps a cluster of `count` replicas, named r0, r1 and so on after `prefix`. */
+  bootstrap(count: number, prefix = ''): void {
     const slots = this.freeSlots.splice(0, count)
-    const members = slots.map(({ address }, i) => `r${i}=${address}:${REPLICA_PORT}`).join(',')
-    for (const [i, slot] of slots.entries()) this.add(`r${i}`, slot, ['--initial-members', members])
+    const members = slots.map((slot, i) => `${prefix}r${i}=${replicaAddressOf(slot)}`).join(',')
+    for (const [i, slot] of slots.entries()) this.add(`${prefix}r${i}`, slot, ['--initial-members', members])
   }
 
   /** Starts a replica that joins the cluster. Returns undefined if no slot is free. */
@@ -122,18 +181,26 @@ export class Replicas {
   }
 
   private joinArgs(): string[] {
-    return [
-      '--join',
-      this.running()
-        .map(({ slot }) => `${slot.address}:${REPLICA_PORT}`)
-        .join(','),
-    ]
+    return ['--join', this.running().map(replicaAddressOf).join(',')]
   }
 
   private add(name: string, slot: ReplicaSlot, args: readonly string[]): Replica {
     const { tree } = this
     const program = this.start(name, slot, args, tree)
-    const replica: Replica = { name, slot, args, tree, program, fault: undefined }
+    const replica: Replica = {
+      ...slot,
+      name,
+      args,
+      tree,
+      program,
+      fault: undefined,
+      restart: () => {
+        replica.program = this.start(name, slot, replica.args, replica.tree)
+        replica.fault = 'starting'
+      },
+      control: (method, request = {}) =>
+        callControl(`${slot.address}:${slot.controlPort}`, this.token, method, request),
+    }
     this.all.push(replica)
     return replica
   }
@@ -143,24 +210,18 @@ export class Replicas {
       name,
       'network-key-file': this.keyFile,
       'replica-host': slot.address,
-      'replica-port': REPLICA_PORT,
-      'replica-address': `${slot.address}:${REPLICA_PORT}`,
+      'replica-port': slot.replicaPort,
       'control-host': slot.address,
-      'control-port': CONTROL_PORT,
-      'allow-private-ips': 'on',
-      'allow-faults': 'on',
-      'udp-max-response-size': '1472B',
+      'control-port': slot.controlPort,
       'udp-workers': 1,
-      memory: '64MiB',
-      // A small log size, so that snapshots are taken and sent during the run.
-      'snapshot-log-size': '1MiB',
+      ...slot.flags,
     })
     return startTracker({
       tree,
       dataDir: join(slot.folder, name),
       log: join(this.folder, `${name}.log`),
-      udpPort: UDP_PORT,
-      httpPort: HTTP_PORT,
+      udpPort: slot.udpPort,
+      httpPort: slot.httpPort,
       hosts: [slot.address],
       commandPrefix: slot.host.enter,
       detached: this.detached,
@@ -177,11 +238,11 @@ export class Replicas {
   }
 
   targets(): ReplicaEndpoint[] {
-    return this.all.map(({ name, slot, fault }) => ({
+    return this.all.map(({ name, address, udpPort, httpPort, fault }) => ({
       name,
-      address: slot.address,
-      port: UDP_PORT,
-      httpPort: HTTP_PORT,
+      address,
+      port: udpPort,
+      httpPort,
       faultInjected: fault !== undefined,
     }))
   }
@@ -193,17 +254,11 @@ export class Replicas {
     await replica.program.stop()
   }
 
-  /** Restarts a replica with its previous flags and data. */
-  restart(replica: Replica): void {
-    replica.program = this.start(replica.name, replica.slot, replica.args, replica.tree)
-    replica.fault = 'starting'
-  }
-
   /** Deletes the replica's data and rejoins it under the same name. */
   restartEmpty(replica: Replica): void {
-    rmSync(join(replica.slot.folder, replica.name), { recursive: true, force: true })
-    Object.assign(replica, { args: this.joinArgs() })
-    this.restart(replica)
+    rmSync(join(replica.folder, replica.name), { recursive: true, force: true })
+    replica.args = this.joinArgs()
+    replica.restart()
   }
 
   async stopCleanly(replica: Replica): Promise<void> {
@@ -215,8 +270,8 @@ export class Replicas {
   async destroy(replica: Replica): Promise<void> {
     await this.kill(replica)
     this.all.splice(this.all.indexOf(replica), 1)
-    rmSync(join(replica.slot.folder, replica.name), { recursive: true, force: true })
-    this.freeSlots.push(replica.slot)
+    rmSync(join(replica.folder, replica.name), { recursive: true, force: true })
+    this.freeSlots.push(replica)
   }
 
   /**
@@ -225,7 +280,7 @@ export class Replicas {
    */
   async partition(group: readonly Replica[], direction: 'out' | 'in' | 'both' | undefined): Promise<void> {
     const others = this.all.filter((replica) => !group.includes(replica))
-    const hostsOf = (list: readonly Replica[]): Host[] => list.map(({ slot }) => slot.host)
+    const hostsOf = (list: readonly Replica[]): Host[] => list.map(({ host }) => host)
     const [out, into] = [
       direction === 'out' || direction === 'both',
       direction === 'in' || direction === 'both',
@@ -233,16 +288,16 @@ export class Replicas {
     if (this.hasNamespaces) {
       const healing = direction === undefined
       const inner =
-        out || healing ? group.map(({ slot }) => dropTrafficTo(slot.host, hostsOf(others), !healing)) : []
+        out || healing ? group.map(({ host }) => dropTrafficTo(host, hostsOf(others), !healing)) : []
       const outer =
-        into || healing ? others.map(({ slot }) => dropTrafficTo(slot.host, hostsOf(group), !healing)) : []
+        into || healing ? others.map(({ host }) => dropTrafficTo(host, hostsOf(group), !healing)) : []
       await Promise.all([...inner, ...outer])
       return
     }
     const fault = (from: Replica, to: Replica): Promise<unknown> => {
       const cut = { out: 'CUT_OUT', in: 'CUT_IN', both: 'CUT_BOTH' }[direction ?? 'both']
       const durationMs = direction === undefined ? 0 : 60_000
-      return this.callControlApi(from, 'InjectFault', {
+      return from.control('InjectFault', {
         member: to.name,
         cut,
         delayMs: 0,
@@ -255,14 +310,14 @@ export class Replicas {
 
   /** Fills the replica's disk with a ballast file, or deletes that file if `full` is false. */
   setDiskFull(replica: Replica, full: boolean): void {
-    const filler = join(replica.slot.folder, 'ballast')
+    const filler = join(replica.folder, 'ballast')
     if (!full) {
       rmSync(filler, { force: true })
       return
     }
     for (let block = 1 << 20; block >= 4096; block >>= 1)
       for (;;) {
-        const { bavail, bsize } = statfsSync(replica.slot.folder)
+        const { bavail, bsize } = statfsSync(replica.folder)
         if (bavail * bsize < block) break
         try {
           writeFileSync(filler, Buffer.alloc(block), { flag: 'a' })
@@ -272,13 +327,8 @@ export class Replicas {
       }
   }
 
-  /** Calls a control API method. Throws with the response body if the call fails. */
-  callControlApi<T>(replica: Replica, call: string, request: object = {}): Promise<T> {
-    return callControl(`${replica.slot.address}:${CONTROL_PORT}`, this.token, call, request)
-  }
-
   async status(replica: Replica): Promise<Status | undefined> {
-    const status = await this.callControlApi<Status>(replica, 'Status').catch(() => undefined)
+    const status = await replica.control<Status>('Status').catch(() => undefined)
     if (replica.fault === 'starting' && status?.state === 'STATE_SERVING') replica.fault = undefined
     return status
   }
@@ -289,6 +339,19 @@ export class Replicas {
     const leaders = statuses.filter(({ status }) => status?.raft?.role === 'ROLE_LEADER')
     leaders.sort((a, b) => Number(b.status!.raft!.term) - Number(a.status!.raft!.term))
     return leaders[0]?.r
+  }
+
+  /** Waits until a replica serves as the leader, and returns it. */
+  waitForLeader(): Promise<Replica> {
+    return until('a leader is elected', ELECTION_TIMEOUT_MS, async () => {
+      const all = await Promise.all(this.all.map((replica) => trackerStats(replica, replica.address)))
+      return this.all[all.findIndex((stats) => stats?.role === 'leader' && stats.serving)]
+    })
+  }
+
+  /** Waits until /readyz succeeds at every replica. */
+  async waitUntilReady(): Promise<void> {
+    await Promise.all(this.all.map((replica) => waitForTrackerReady(replica, replica.address)))
   }
 
   /** Waits until all replicas serve under one leader. Rejects if a replica exits by itself. */
@@ -305,7 +368,7 @@ export class Replicas {
     await until(`leadership moves to ${to.name}`, STABILIZE_TIMEOUT_MS, async () => {
       const leader = await this.leader()
       if (leader === undefined || leader === to) return leader === to
-      await this.callControlApi(leader, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
+      await leader.control('TransferLeadership', { member: to.name }).catch((error: Error) => {
         lastError = error.message
       })
       return false
@@ -319,12 +382,19 @@ export class Replicas {
     return this.all.filter(({ program, fault }) => fault !== 'killed' && program.ended() !== undefined)
   }
 
+  async stop(): Promise<void> {
+    await Promise.all(this.all.map((replica) => this.stopCleanly(replica)))
+  }
+
   async killAll(): Promise<void> {
     await Promise.all(this.all.map((replica) => this.kill(replica)))
-    for (const { folder, small } of [...this.freeSlots, ...this.all.map(({ slot }) => slot)])
+    for (const { folder, small } of [...this.freeSlots, ...this.all])
       if (small) spawnSync('umount', ['-l', folder])
   }
 }
+
+/** Returns the `HOST:PORT` at which other replicas reach this one. */
+export const replicaAddressOf = ({ address, replicaPort }: ReplicaSlot): string => `${address}:${replicaPort}`
 
 const mountTmpfs = (folder: string): boolean =>
   spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]).status === 0

@@ -1,10 +1,5 @@
-// A sharded deployment of replica processes on free loopback ports. Each shard is a `LocalCluster`.
-
-import { mkdirSync } from 'node:fs'
-import { join } from 'node:path'
-import { writeNetworkKey } from '../tracker.ts'
 import { until } from '../wait.ts'
-import { LocalCluster, type LocalClusterOptions, type LocalReplica } from './local.ts'
+import { type LocalOptions, type Replica, Replicas, replicaAddressOf } from './replicas.ts'
 
 /** Generous, because processes are slow on a busy machine and a stuck migration fails with any timeout. */
 const MIGRATION_TIMEOUT_MS = 600_000
@@ -22,36 +17,35 @@ export type ShardList = {
 }
 
 export class ShardedCluster {
-  readonly shards = new Map<number, LocalCluster>()
-  /** The control API token that is derived from the network key. */
-  readonly token: string
+  readonly shards = new Map<number, Replicas>()
   private readonly folder: string
-  private readonly options: LocalClusterOptions
+  private readonly options: LocalOptions
 
-  constructor(folder: string, options: LocalClusterOptions = {}) {
-    mkdirSync(folder, { recursive: true })
+  constructor(folder: string, options: LocalOptions = {}) {
     this.folder = folder
     this.options = options
-    this.token = writeNetworkKey(join(folder, 'network.key'))
   }
 
-  get replicas(): LocalReplica[] {
-    return [...this.shards].sort(([a], [b]) => a - b).flatMap(([, shard]) => shard.replicas)
+  get token(): string {
+    return this.shards.get(0)!.token
   }
 
-  get runningReplicas(): LocalReplica[] {
+  get replicas(): Replica[] {
+    return [...this.shards].sort(([a], [b]) => a - b).flatMap(([, shard]) => shard.all)
+  }
+
+  get runningReplicas(): Replica[] {
     return this.replicas.filter(({ program }) => program.ended() === undefined)
   }
 
   /** Starts a shard and waits until its replicas are ready. Shard 0 comes first. Others get no slots yet. */
   async startShard(id: number, replicaCount: number): Promise<void> {
-    const seeds = this.shards.get(0)?.replicas.map(({ replicaAddress }) => replicaAddress)
+    const seeds = this.shards.get(0)?.all.map(replicaAddressOf)
     const shardFlags = id === 0 ? [] : ['--shard', String(id), '--shard-join', seeds!.join()]
     const extraFlags = [...shardFlags, ...(this.options.extraFlags ?? [])]
-    const shard = { namePrefix: `s${id}-`, token: this.token }
     this.shards.set(
       id,
-      await LocalCluster.start(this.folder, replicaCount, { ...this.options, extraFlags, shard }),
+      await Replicas.startLocal(this.folder, replicaCount, { ...this.options, extraFlags }, `s${id}-`),
     )
   }
 
@@ -59,7 +53,7 @@ export class ShardedCluster {
   async control<T>(method: string, request: object = {}): Promise<T> {
     let lastError = ''
     const call = async (): Promise<T | undefined> => {
-      for (const replica of this.shards.get(0)!.replicas)
+      for (const replica of this.shards.get(0)!.all)
         try {
           return await replica.control<T>(method, request)
         } catch (error) {

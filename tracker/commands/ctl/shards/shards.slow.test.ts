@@ -7,7 +7,7 @@ import { globalAgent } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { LocalCluster, type LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
@@ -17,7 +17,7 @@ const TORRENTS = Array.from({ length: 40 }, (_, i) => createHash('sha1').update(
 const UPLOADED_BYTES = 1000
 
 const ctlAt =
-  ({ controlPort }: LocalReplica, token: string) =>
+  ({ controlPort }: Replica, token: string) =>
   async (line: string) => {
     const result = { out: '', err: '', code: 0 }
     result.code = await ctlCommand([...line.split(' '), `--control-port=${controlPort}`], {
@@ -41,7 +41,7 @@ async function succeeds(ctl: Ctl, line: string): Promise<string> {
 }
 
 /** Announces to every torrent, and repeats an announce until it is acknowledged. */
-const announceAll = ({ httpPort }: LocalReplica, passkey: string, port: number, query: string) =>
+const announceAll = ({ httpPort }: Replica, passkey: string, port: number, query: string) =>
   Promise.all(
     TORRENTS.map((hash) =>
       until('an announce is acknowledged', 120_000, async () => {
@@ -63,7 +63,7 @@ async function peersByShard(ctl: Ctl): Promise<number[]> {
 async function checkWebUiCalls(cluster: ShardedCluster): Promise<void> {
   const token = { name: 'web', role: 'TOKEN_ROLE_OPERATOR' }
   const { text } = await cluster.control<{ text: string }>('AddToken', token)
-  const callShard1 = async ({ httpPort }: LocalReplica, method: string, request = {}): Promise<string> => {
+  const callShard1 = async ({ httpPort }: Replica, method: string, request = {}): Promise<string> => {
     const response = await fetch(`http://127.0.0.1:${httpPort}/skep.cluster.v1.Cluster/${method}`, {
       method: 'POST',
       headers: {
@@ -92,7 +92,7 @@ test('shards are added, backed up, restored into another number of shards and re
     extraFlags: ['--passkeys', 'optional'],
     detached: true,
   })
-  let restored: LocalCluster | undefined
+  let restored: Replicas | undefined
   t.after(async () => {
     await Promise.all([cluster.stop(), restored?.stop()])
     rmSync(folder, { recursive: true })
@@ -152,13 +152,13 @@ test('shards are added, backed up, restored into another number of shards and re
   assert.match(await succeeds(first, 'shards remove 2 --wait'), /\n2 +removed /)
   await cluster.stop()
 
-  restored = await LocalCluster.start(join(folder, 'new'), 1, {
+  restored = await Replicas.startLocal(join(folder, 'new'), 1, {
     extraFlags: ['--restore-from', file],
   })
-  const single = ctlAt(restored.replicas[0]!, restored.token)
+  const single = ctlAt(restored.all[0]!, restored.token)
   assert.deepEqual(await peersByShard(single), [40])
   assert.match(await succeeds(single, 'passkeys'), totals)
   // The sessions were restored too, so a repeated report is not credited again.
-  await announceAll(restored.replicas[0]!, passkey, 6881, `uploaded=${UPLOADED_BYTES}&event=stopped`)
+  await announceAll(restored.all[0]!, passkey, 6881, `uploaded=${UPLOADED_BYTES}&event=stopped`)
   assert.match(await succeeds(single, 'passkeys'), totals)
 })

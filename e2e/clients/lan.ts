@@ -1,0 +1,106 @@
+// Tests real clients on a LAN whose two-replica cluster has no configured address. Transmission and rtorrent
+// use the multicast group as their tracker. aria2 and libtorrent use `skep multicast --listen` on their own
+// host. All tests run concurrently.
+
+import { createSocket } from 'node:dgram'
+import { join } from 'node:path'
+import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
+import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
+import { httpGet } from '@skep/testing/harness/tracker.ts'
+import { encodeDiscovered } from '@skep/wire/tracker/discovery.ts'
+import { SHORT_INTERVAL_FLAGS, transfer } from './drivers/pairs.ts'
+import { type Part, withCluster } from './part.ts'
+
+const REPLICA_COUNT = 2
+const REPLICA_FLAGS = ['--host=0.0.0.0,::', '--allow-private-ips=auto', ...SHORT_INTERVAL_FLAGS]
+const READY_TIMEOUT_MS = 60_000
+/** Prefix of every test name, so that `--only near` selects them all. */
+const TEST_NAME_PREFIX = 'near: '
+const DISCOVERY_ONLY_GROUP = '239.255.255.1'
+/** The clients that drop a response to a multicast request. */
+const PROXIED_CLIENTS = ['aria2', 'libtorrent']
+/**
+ * Each entry is a seeder and a downloader. rtorrent 0.9.8 is not paired with aria2 1.36, because it
+ * disconnects mid-transfer with any tracker.
+ */
+const CLIENT_PAIRS = [
+  ['transmission', 'rtorrent'],
+  ['libtorrent', 'aria2'],
+  ['aria2', 'transmission'],
+]
+
+export const LAN_HOST_COUNT = REPLICA_COUNT + 1 + 2 * CLIENT_PAIRS.length
+
+/** Returns true if `only` selects any of these tests. */
+export const wantsLanTests = (only: string | undefined): boolean =>
+  only === undefined || only.startsWith(TEST_NAME_PREFIX.trim()) || TEST_NAME_PREFIX.startsWith(only)
+
+type StartProxy = (host: Host, port: number, ...flags: string[]) => Promise<unknown>
+
+export const runLanTests = (part: Part): Promise<void> =>
+  withCluster(part, REPLICA_COUNT, REPLICA_FLAGS, async (replicas, { programs }) => {
+    const { suite, clients, folder, only = '' } = part
+    const [proxyHost, ...hosts] = part.hosts.slice(REPLICA_COUNT)
+    const replica = replicas.all[0]!
+    const startMulticast = (host: Host, ...flags: string[]): Program => {
+      const command = skepCommand(['multicast', '--interface=eth0', ...flags], { commandPrefix: host.enter })
+      programs.push(startProgram(command, { log: join(folder, `multicast-${programs.length}.log`) }))
+      return programs.at(-1)!
+    }
+    const startProxy: StartProxy = (host, port, ...flags) =>
+      startMulticast(host, `--listen=127.0.0.1:${port},[::1]:${port}`, ...flags).waitForLog(
+        /announce URL/,
+        READY_TIMEOUT_MS,
+      )
+    for (const { name, host, address, controlPort } of replicas.all) {
+      const flags = [`--network-key-file=${replicas.keyFile}`, `--control=${address}:${controlPort}`]
+      const sidecar = startMulticast(host, ...flags, `--health-host=${address}`)
+      await sidecar.until(`the sidecar of ${name} is ready`, READY_TIMEOUT_MS, () =>
+        httpGet(`http://${address}:8170/readyz`),
+      )
+    }
+    const scenario = (name: string, run: () => Promise<void>) =>
+      (TEST_NAME_PREFIX + name).includes(only) && suite.scenario(TEST_NAME_PREFIX + name, run)
+    const transfers = CLIENT_PAIRS.map((names, i) => {
+      const pair = names.flatMap((name) => clients.filter((client) => client.name === name))
+      if (pair.length < 2) return undefined
+      return scenario(names.join(' -> '), async () => {
+        const sides = pair.map(async (client) => {
+          const host = hosts.shift()!
+          if (!PROXIED_CLIENTS.includes(client.name))
+            return { client, host, url: 'udp://239.192.69.69:5556/announce' }
+          await startProxy(host, 6969)
+          // libtorrent contacts a loopback tracker only if it listens on all addresses.
+          return { client, host: { ...host, address4: '0.0.0.0' }, url: 'udp://127.0.0.1:6969/announce' }
+        })
+        await transfer(await Promise.all(sides), i, folder, replica.address)
+      })
+    })
+    await Promise.all([
+      ...transfers,
+      scenario('loopback proxy for clients', () => testProxies(proxyHost!, replica.host, startProxy)),
+    ])
+  })
+
+/**
+ * Announces through two proxies, over IPv4 and IPv6. One uses the cluster's groups. The other uses a group that
+ * responds only to discovery, and must switch to unicast while the client waits.
+ */
+async function testProxies(host: Host, replica: Host, startProxy: StartProxy): Promise<void> {
+  const announceList = [
+    [`udp://${replica.address4}:6969/announce`, `udp://[${replica.address6}]:6969/announce`],
+  ]
+  const found = { announceList, cluster: '0'.repeat(32), leader: 'r0', leaderId: 1, members: [] }
+  await using responder = createSocket('udp4', (query, { port, address }) =>
+    responder.send(encodeDiscovered(query.readUInt32BE(8), found), port, address),
+  )
+  responder.bind(9, () => responder.addMembership(DISCOVERY_ONLY_GROUP, HUB_IPV4_ADDRESS))
+  await startProxy(host, 6969)
+  await startProxy(host, 6970, `--group=${DISCOVERY_ONLY_GROUP}:9`, '--group6=[ff15::9]:9')
+  // Each announce must return the other's peer. UDP responses list only peers of the same address family.
+  for (const at of ['127.0.0.1', '[::1]'])
+    await runSkep(['announce', '--timeout', '30', `udp://${at}:6969`, `udp://${at}:6970`], {
+      commandPrefix: host.enter,
+    })
+}
