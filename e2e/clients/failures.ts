@@ -118,7 +118,7 @@ const FAULTS: Record<string, Fault> = {
     hosts: 1,
     options: () => ['--allow-private-ips', 'off'],
     begin: ({ at }) => waitForOutcome(at(), 'refused'),
-    async end({ replicas, at }) {
+    async end({ at }) {
       await at().control('ChangeSettings', { allowPrivateIps: 'ALLOW_PRIVATE_IPS_ON' })
       await waitForOutcome(at(), 'stored')
     },

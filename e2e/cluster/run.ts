@@ -5,9 +5,9 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ALL_REPLICAS, ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
-import { History, NUM_WANT_ALL } from '@skep/testing/harness/cluster/history.ts'
-import { Load, makeAnnounceRequest } from '@skep/testing/harness/cluster/load.ts'
+import { ALL_REPLICAS, ClusterClient } from '@skep/testing/harness/cluster/client.ts'
+import { History } from '@skep/testing/harness/cluster/history.ts'
+import { Load } from '@skep/testing/harness/cluster/load.ts'
 import {
   areAllServing,
   assertNoneExited,
@@ -17,9 +17,8 @@ import {
 } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { forEachConcurrent, until } from '@skep/testing/harness/wait.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
 import { type Fault, type FaultContext, pickRandomFaults } from './faults.ts'
 
 const TORRENT_COUNT = 250
@@ -30,10 +29,6 @@ const TORRENT_COUNT = 250
 const ACKS_BETWEEN_ROUNDS = 400
 // Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
 const RECOVERY_TIMEOUT_MS = 180_000
-const HASHES_PER_SCRAPE = 70
-const MAX_REQUEST_ATTEMPTS = 4
-/** Number of concurrent requests during the check after each round. */
-const CONCURRENT_CHECK_REQUESTS = 24
 
 /**
  * Returns the time after which clients give up on a request. It is libtorrent's 10 s with the default
@@ -113,7 +108,7 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
     while (rounds.length < options.rounds && performance.now() < options.untilMs) {
       const round = await runRound(context, options.only, rounds.length + 1, print)
       rounds.push(round)
-      await checkAllSwarms(client, replicas)
+      for (const target of replicas.targets()) await client.checkAllSwarms(target)
       if (history.faultCount > 0) break
       await client.acknowledged(ACKS_BETWEEN_ROUNDS, RECOVERY_TIMEOUT_MS)
     }
@@ -223,47 +218,4 @@ async function waitForRecovery(replicas: Replicas, client: ClusterClient): Promi
     )
     throw new Error(`${error.message} (${states.join('; ')})`)
   })
-}
-
-/** Scrapes every swarm and lists all its peers at every replica. The history checks the responses. */
-async function checkAllSwarms(client: ClusterClient, replicas: Replicas): Promise<void> {
-  const { history } = client
-  const torrents = Array.from({ length: history.torrentCount }, (_, i) => i)
-  for (const target of replicas.targets()) {
-    const groups: number[][] = []
-    for (let i = 0; i < torrents.length; i += HASHES_PER_SCRAPE)
-      groups.push(torrents.slice(i, i + HASHES_PER_SCRAPE))
-    await forEachConcurrent(groups, CONCURRENT_CHECK_REQUESTS, (group) =>
-      scrapeWithRetries(client, target, group),
-    )
-    await forEachConcurrent(torrents, CONCURRENT_CHECK_REQUESTS, (torrent) =>
-      listAllPeers(client, target, torrent),
-    )
-  }
-}
-
-async function scrapeWithRetries(
-  client: ClusterClient,
-  target: ReplicaEndpoint,
-  torrents: readonly number[],
-): Promise<void> {
-  for (let i = 0; i < MAX_REQUEST_ATTEMPTS; i++) {
-    const makeRequest = (sentMs: number) =>
-      ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }) as const
-    if ((await client.request(makeRequest, target, client.addresses[0]!)) !== undefined) return
-  }
-  client.history.recordViolation(`${target.name} does not respond to scrapes although the cluster is healthy`)
-}
-
-async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torrent: number): Promise<void> {
-  const { history } = client
-  for (let i = 0; i < MAX_REQUEST_ATTEMPTS; i++) {
-    const now = performance.now()
-    const peer = history.peersOf(torrent).find((each) => each.waiting === 0 && history.isPresent(each, now))
-    if (peer === undefined) return
-    const makeRequest = (sentMs: number) =>
-      makeAnnounceRequest(target.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs)
-    if ((await client.request(makeRequest, target, peer.address)) !== undefined) return
-  }
-  history.recordViolation(`${target.name} does not respond to announces although the cluster is healthy`)
 }

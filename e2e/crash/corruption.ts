@@ -15,15 +15,14 @@ import {
   writeSync,
 } from 'node:fs'
 import { join, relative } from 'node:path'
-import type { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
+import type { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import { logTail, ProgramEnded } from '@skep/testing/harness/processes.ts'
 import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
-import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import {
-  leaveLogTail,
+  assertNothingLost,
   type Random,
-  SOURCE_ADDRESS,
+  runCrashRound,
   startTrackerWithSetup,
   type TrackerSetup,
 } from './rounds.ts'
@@ -111,24 +110,24 @@ function flipBit(path: string, at: number, bit: number): void {
 
 /**
  * Runs the corruption tests. The tracker in `setup` must be stopped and hold the joins recorded in
- * `recorder`. It is started and killed under load once more before its files are copied.
+ * `client`. It is started and killed under load once more before its files are copied.
  */
 export async function runCorruptionTests(
   setup: TrackerSetup,
-  recorder: JoinRecorder,
+  client: ClusterClient,
   random: Random,
   count: number,
   print: (line: string) => void,
 ): Promise<DamageResult> {
   const result: DamageResult = { attempts: 0, rejected: 0, intact: 0, faults: [], byKind: {} }
-  await leaveLogTail(setup, recorder, random)
+  await runCrashRound(setup, client, random)
   for (const damage of planDamage(setup.dataDir, count, random)) {
     const dataDir = join(setup.folder, 'damaged')
     rmSync(dataDir, { recursive: true, force: true })
     cpSync(setup.dataDir, dataDir, { recursive: true, preserveTimestamps: true })
     damage.apply(join(dataDir, damage.file))
     const kind = (result.byKind[damage.kind] ??= { rejected: 0, intact: 0 })
-    const verdict = await checkStart({ ...setup, dataDir }, recorder)
+    const verdict = await checkStart({ ...setup, dataDir }, client)
     result.attempts++
     if (verdict === 'rejected' || verdict === 'intact') {
       result[verdict]++
@@ -148,17 +147,13 @@ export async function runCorruptionTests(
 
 async function checkStart(
   setup: TrackerSetup,
-  recorder: JoinRecorder,
+  client: ClusterClient,
 ): Promise<'rejected' | 'intact' | string> {
   const tracker = startTrackerWithSetup(setup)
   try {
     await waitForTrackerReady(tracker)
-    const client = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
-    const faults = await recorder.check(client)
-    client.close()
-    return faults.length === 0
-      ? 'intact'
-      : `the tracker served wrong data in ${faults.length} cases: ${faults[0]!.what}`
+    await assertNothingLost(tracker, client)
+    return 'intact'
   } catch (error) {
     if (!(error instanceof ProgramEnded)) return (error as Error).message
     await until('the tracker exits', EXIT_TIMEOUT_MS, () => tracker.program.ended())

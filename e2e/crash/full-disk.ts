@@ -4,18 +4,14 @@
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
-import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
-import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
-import { SOURCE_ADDRESS, startTrackerWithSetup, type TrackerSetup } from './rounds.ts'
+import { endpointOf, openClient, type TrackerSetup, withCheckedTracker } from './rounds.ts'
 
 const DISK_BYTES = 48 << 20
 const TORRENT_COUNT = 50
 const DISK_FILL_TIMEOUT_MS = 60_000
 const RECOVERY_TIMEOUT_MS = 60_000
-const REQUEST_TIMEOUT_MS = 3000
 
 export const tryMountTmpfs = (folder: string): boolean => {
   if (process.getuid?.() !== 0) return false
@@ -29,16 +25,13 @@ export const tryMountTmpfs = (folder: string): boolean => {
  */
 export async function runFullDiskTest(setup: TrackerSetup, mounted: string): Promise<string[]> {
   const seen: string[] = []
-  const tracker = startTrackerWithSetup(setup)
-  const recorder = new JoinRecorder(TORRENT_COUNT, 77, SOURCE_ADDRESS)
+  const client = await openClient(TORRENT_COUNT, 77)
+  const { history } = client
   const filler = join(mounted, 'ballast')
-  try {
-    await waitForTrackerReady(tracker)
-    const client = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
-    const joinOne = (): Promise<unknown> =>
-      recorder.join(client, Math.floor(recorder.acknowledgedJoins / 100) % TORRENT_COUNT, REQUEST_TIMEOUT_MS)
+  await withCheckedTracker(setup, client, async (tracker) => {
+    const joinOne = () => client.join(endpointOf(tracker), 0)
     for (let i = 0; i < 200; i++) await joinOne()
-    seen.push(`${recorder.acknowledgedJoins} joins acknowledged before the disk was full`)
+    seen.push(`${history.acknowledged} joins acknowledged before the disk was full`)
     writeFileSync(filler, Buffer.alloc(0))
     fillFileSystem(filler, mounted)
     const refusal = await until(
@@ -46,47 +39,25 @@ export async function runFullDiskTest(setup: TrackerSetup, mounted: string): Pro
       DISK_FILL_TIMEOUT_MS,
       async () => {
         const response = await joinOne()
-        return typeof response === 'string' ? response : undefined
+        return response?.kind === 'error' && response.message
       },
     )
     seen.push(`disk full: joins get the error "${refusal}"`)
-    const refresh = await recorder.announce(
-      client,
-      0,
-      [...recorder.acknowledgedPorts[0]!][0]!,
-      EVENT_NONE,
-      10,
-      REQUEST_TIMEOUT_MS,
-    )
-    if (typeof refresh !== 'object') throw new Error(`a refresh on a full disk got ${refresh ?? 'nothing'}`)
+    const refresh = await client.announce(endpointOf(tracker), history.peersOf(0)[0]!, EVENT_NONE, 10)
+    if (refresh?.kind !== 'announce')
+      throw new Error(`a refresh on a full disk got ${JSON.stringify(refresh)}`)
     seen.push('refreshes are still served')
     rmSync(filler)
     await until(
       'joins succeed again after space is freed',
       RECOVERY_TIMEOUT_MS,
-      async () => typeof (await joinOne()) === 'object',
+      async () => (await joinOne())?.kind === 'announce',
     )
     seen.push('space freed: joins succeed again')
-    tracker.program.kill('SIGKILL')
-    await tracker.program.stop()
-    client.close()
-    const afterwards = startTrackerWithSetup(setup)
-    try {
-      await waitForTrackerReady(afterwards)
-      const second = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
-      const faults = await recorder.check(second)
-      second.close()
-      if (faults.length > 0) throw new Error(`after a kill -9: ${faults[0]!.what}`)
-      seen.push(`all ${recorder.acknowledgedJoins} acknowledged joins survived a kill -9`)
-    } finally {
-      await afterwards.program.stop()
-    }
-    return seen
-  } finally {
-    rmSync(filler, { force: true })
-    tracker.program.kill('SIGKILL')
-    await tracker.program.stop()
-  }
+  }).finally(() => rmSync(filler, { force: true }))
+  await withCheckedTracker(setup, client)
+  client.close()
+  return [...seen, 'all acknowledged joins survived a kill -9']
 }
 
 /** Appends to `path` until the file system is full. */

@@ -6,7 +6,6 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { integerArgumentParser } from '@skep/cli/command.ts'
 import { median } from '@skep/load/stats/statistics.ts'
-import { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import {
   nameListParser,
@@ -20,7 +19,7 @@ import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { runCorruptionTests } from './corruption.ts'
 import { runFullDiskTest, tryMountTmpfs, unmount } from './full-disk.ts'
-import { runCrashRounds, SOURCE_ADDRESS, type TrackerSetup } from './rounds.ts'
+import { openClient, runCrashRound, type TrackerSetup, withCheckedTracker } from './rounds.ts'
 import { runThreadCrashTests } from './threads.ts'
 
 const TORRENT_COUNT = 4000
@@ -45,22 +44,22 @@ const command = suiteCommand(
 /** Runs the kill rounds, then corrupts the data that they left. */
 async function runKillAndCorruptionTests(suite: Suite, setup: TrackerSetup, options: Options): Promise<void> {
   const random = new Random(options.seed)
-  const recorder = new JoinRecorder(TORRENT_COUNT, options.seed, SOURCE_ADDRESS)
+  const client = await openClient(TORRENT_COUNT, options.seed)
   const rounds = options.only.includes('kill') ? options.rounds : 3
   const survived = await suite.scenario('kill -9', async () => {
-    const { failed, acknowledgedJoins, interrupted, restartMs } = await runCrashRounds(
-      setup,
-      recorder,
-      random,
-      rounds,
-      print,
-    )
-    if (failed !== undefined) throw new Error(failed)
-    return `${rounds} rounds, ${acknowledgedJoins} joins acknowledged, ${interrupted} interrupted, median restart ${median(restartMs).toFixed(0)} ms`
+    const { history } = client
+    const restartMs: number[] = []
+    for (let round = 1; round <= rounds; round++) {
+      restartMs.push(await runCrashRound(setup, client, random))
+      if (round % 10 === 0)
+        print(`round ${round} of ${rounds}: ${history.acknowledged} announces acknowledged`)
+    }
+    restartMs.push(await withCheckedTracker(setup, client))
+    return `${rounds} rounds, ${history.acknowledged} announces acknowledged, median restart ${median(restartMs).toFixed(0)} ms`
   })
   if (!survived || !options.only.includes('damage')) return
   await suite.scenario('damage', async () => {
-    const { byKind, faults } = await runCorruptionTests(setup, recorder, random, options.damage, print)
+    const { byKind, faults } = await runCorruptionTests(setup, client, random, options.damage, print)
     for (const [kind, { rejected, intact }] of Object.entries(byKind))
       print(`${kind}: ${rejected} rejected with a reason, ${intact} served without loss`)
     if (faults.length > 0) throw new Error(faults.join('\n'))

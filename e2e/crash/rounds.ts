@@ -1,16 +1,16 @@
 // Repeatedly kills a tracker with SIGKILL under a load of joins, restarts it and checks that every
 // acknowledged join survived. The check queries the swarms themselves, not the tracker's counters.
 
+import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import type { JoinRecorder, Violation } from '@skep/testing/harness/join-recorder.ts'
+import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
+import { History } from '@skep/testing/harness/cluster/history.ts'
 import { logTail, toFlags } from '@skep/testing/harness/processes.ts'
 import { startTracker, type Tracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
-import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 
 export const SOURCE_ADDRESS = '127.0.0.1'
 /** Number of concurrent joins, as on a busy tracker. */
 const CONCURRENT_JOINS = 64
-const JOIN_TIMEOUT_MS = 2000
 /**
  * The kill comes after a random number of joins in this range: within half a second at about 10,000 joins per
  * second.
@@ -51,131 +51,61 @@ export const startTrackerWithSetup = (setup: TrackerSetup): Tracker =>
     }).concat(setup.extraFlags ?? []),
   })
 
-export type RoundsResult = {
-  rounds: number
-  acknowledgedJoins: number
-  /** Number of joins in flight when the process died. They may or may not have been stored. */
-  interrupted: number
-  faults: Violation[]
-  restartMs: number[]
-  failed: string | undefined
-}
-
 export type Random = { below(n: number): number }
 
-export async function runCrashRounds(
-  setup: TrackerSetup,
-  recorder: JoinRecorder,
-  random: Random,
-  rounds: number,
-  print: (line: string) => void,
-): Promise<RoundsResult> {
-  const result: RoundsResult = {
-    rounds: 0,
-    acknowledgedJoins: 0,
-    interrupted: 0,
-    faults: [],
-    restartMs: [],
-    failed: undefined,
-  }
-  let tracker: Tracker | undefined
-  let client: UdpClient | undefined
-  try {
-    for (let round = 0; round <= rounds; round++) {
-      const begin = performance.now()
-      tracker = startTrackerWithSetup(setup)
-      await waitForTrackerReady(tracker)
-      result.restartMs.push(performance.now() - begin)
-      client = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
-      const faults = await recorder.check(client)
-      result.faults.push(...faults)
-      if (faults.length > 0) {
-        result.failed = `after ${round} kills: ${faults
-          .slice(0, 3)
-          .map((fault) => fault.what)
-          .join('; ')}`
-        return result
-      }
-      // The last start only verifies the data.
-      if (round < rounds) result.interrupted += await killUnderLoad(tracker, client, recorder, random)
-      client.close()
-      result.rounds = round
-      result.acknowledgedJoins = recorder.acknowledgedJoins
-      if (round % 10 === 0)
-        print(`round ${round} of ${rounds}: ${recorder.acknowledgedJoins} acknowledged joins, none lost`)
-    }
-  } catch (error) {
-    result.failed = `round ${result.rounds + 1}: ${(error as Error).message}\n${logTail(join(setup.folder, 'tracker.log'))}`
-  } finally {
-    tracker?.program.kill('SIGKILL')
-    await tracker?.program.stop()
-  }
-  return result
+/** Opens a client whose history allows no stale response, because there is only one replica. */
+export async function openClient(torrentCount: number, seed: number): Promise<ClusterClient> {
+  const client = new ClusterClient(new History(torrentCount, 0), seed)
+  await client.open([SOURCE_ADDRESS])
+  return client
 }
 
-/**
- * Starts and kills the tracker once more, so that the newest log file ends with recently acknowledged
- * changes.
- */
-export async function leaveLogTail(
+export const endpointOf = ({ udpPort }: Tracker): ReplicaEndpoint => ({
+  name: 'the tracker',
+  address: SOURCE_ADDRESS,
+  port: udpPort,
+})
+
+/** Checks every swarm of a tracker that is ready. Throws for any wrong response since the last check. */
+export async function assertNothingLost(tracker: Tracker, client: ClusterClient): Promise<void> {
+  await client.connect(endpointOf(tracker))
+  await client.checkAllSwarms(endpointOf(tracker), { requesters: [-1, 0] })
+  const faults = client.history.faults.splice(0)
+  assert.ok(faults.length === 0, faults.slice(0, 3).join('; '))
+}
+
+/** Starts a tracker, checks its data, runs `act` and kills the tracker. Returns the startup time in ms. */
+export async function withCheckedTracker(
   setup: TrackerSetup,
-  recorder: JoinRecorder,
-  random: Random,
-): Promise<void> {
+  client: ClusterClient,
+  act?: (tracker: Tracker) => Promise<void>,
+): Promise<number> {
+  const begin = performance.now()
   const tracker = startTrackerWithSetup(setup)
   try {
     await waitForTrackerReady(tracker)
-    const client = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
-    await killUnderLoad(tracker, client, recorder, random)
-    client.close()
+    const startupMs = performance.now() - begin
+    await assertNothingLost(tracker, client)
+    await act?.(tracker)
+    return startupMs
+  } catch (cause) {
+    throw new Error(`${(cause as Error).message}\n${logTail(tracker.program.log)}`, { cause })
   } finally {
     tracker.program.kill('SIGKILL')
     await tracker.program.stop()
   }
 }
 
-/** Returns a torrent whose swarm has room for another peer, or undefined if all are full. */
-function pickOpenTorrent(recorder: JoinRecorder, random: Random): number | undefined {
-  const from = random.below(recorder.torrents)
-  for (let i = 0; i < recorder.torrents; i++) {
-    const torrent = (from + i) % recorder.torrents
-    if (!recorder.hasReachedMaxSwarmSize(torrent)) return torrent
-  }
-  return undefined
-}
-
-/** Kills the tracker during concurrent joins. Returns the number of joins that got no response. */
-async function killUnderLoad(
-  tracker: Tracker,
-  client: UdpClient,
-  recorder: JoinRecorder,
-  random: Random,
-): Promise<number> {
-  let running = true
-  let cutOff = 0
-  let left = MIN_JOINS + random.below(MAX_JOINS - MIN_JOINS)
-  const enough = Promise.withResolvers<void>()
-  const joining = async (): Promise<void> => {
-    while (running) {
-      const torrent = pickOpenTorrent(recorder, random)
-      if (torrent === undefined) return
-      const response = await Promise.race([recorder.join(client, torrent, JOIN_TIMEOUT_MS), dead])
-      if (response === undefined) cutOff++
-      if (--left === 0) enough.resolve()
+/**
+ * Runs a checked tracker and kills it during concurrent joins. The client stays open, so responses that are
+ * still in its socket buffer count as acknowledgements. Returns the startup time in ms.
+ */
+export const runCrashRound = (setup: TrackerSetup, client: ClusterClient, random: Random): Promise<number> =>
+  withCheckedTracker(setup, client, (tracker) => {
+    let left = CONCURRENT_JOINS + MIN_JOINS + random.below(MAX_JOINS - MIN_JOINS)
+    const keepJoining = async (): Promise<void> => {
+      while (left-- > 0) await client.join(endpointOf(tracker), random.below(client.history.torrentCount))
     }
-  }
-  let died = (): void => {}
-  const dead = new Promise<undefined>((done) => {
-    died = () => done(undefined)
+    // When the first loop ends, each of the others has a join in flight.
+    return Promise.race(Array.from({ length: CONCURRENT_JOINS }, keepJoining))
   })
-  const load = Promise.all(Array.from({ length: CONCURRENT_JOINS }, joining))
-  await Promise.race([enough.promise, load])
-  tracker.program.kill('SIGKILL')
-  // Responses sent before the kill may still be in the socket buffer, and they count as acknowledgements.
-  await tracker.program.stop()
-  await client.waitUntilDrained()
-  running = false
-  died()
-  await load
-  return cutOff
-}

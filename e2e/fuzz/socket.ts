@@ -7,10 +7,10 @@ import { once } from 'node:events'
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
-import { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
+import { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
+import { History } from '@skep/testing/harness/cluster/history.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
 import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
-import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { mutateBytes, randomBytes, validRequests } from './targets/mutate.ts'
@@ -145,16 +145,19 @@ function sendFuzzedDatagram(sources: SourceSocket[], random: Random, port: numbe
 }
 
 async function checkValidClient(port: number, result: SocketResult): Promise<void> {
-  const client = await UdpClient.open(HOST, port, '127.0.0.3')
-  const recorder = new JoinRecorder(4, 4242, '127.0.0.3')
+  const history = new History(4, 0)
+  const client = new ClusterClient(history, 4242)
+  const target = { name: 'the tracker', address: HOST, port }
+  await client.open(['127.0.0.3'])
+  await client.connect(target)
   // Allow extra attempts, because the tracker's receive buffer may still be full and drop a datagram.
-  for (let i = 0; i < 24 && recorder.acknowledgedJoins < 8; i++) await recorder.join(client, i % 4, 1000)
-  const faults = await recorder.check(client)
+  for (let i = 0; i < 24 && history.acknowledged < 8; i++) await client.join(target, i % 4)
+  if (history.acknowledged < 8)
+    result.faults.push(`after fuzzing, a valid client got ${history.acknowledged} of 8 responses`)
+  await client.checkAllSwarms(target, { requesters: [-1, 0] })
   client.close()
-  if (recorder.acknowledgedJoins < 8)
-    result.faults.push(`after fuzzing, a valid client got ${recorder.acknowledgedJoins} of 8 responses`)
-  for (const fault of faults)
-    result.faults.push(`after fuzzing, a valid client got a wrong response: ${fault.what}`)
+  for (const fault of history.faults)
+    result.faults.push(`after fuzzing, a valid client got a wrong response: ${fault}`)
   result.seen.push('a valid client is served after fuzzing')
 }
 

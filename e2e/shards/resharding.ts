@@ -22,7 +22,6 @@ const endpointOf = ({ name, udpPort }: Replica): ReplicaEndpoint => ({
   name,
   address: HOST,
   port: udpPort,
-  faultInjected: false,
 })
 
 /** The clients that stay connected while the shards change. */

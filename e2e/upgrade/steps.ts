@@ -188,7 +188,7 @@ class UpgradeRun {
    * Starts the older version on data of the new cluster version. It must exit with an error and lose nothing.
    */
   private async assertDowngradeRejected(replica: Replica): Promise<void> {
-    const { replicas, drainingReplicas } = this
+    const { drainingReplicas } = this
     const { older, folder } = this.options
     const what = `the older version refuses to start as ${replica.name}`
     await this.runStep(what, async () => {

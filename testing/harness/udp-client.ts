@@ -2,7 +2,7 @@
 // so a test notices every lost datagram. For high request rates, use load/generator/.
 
 import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
-import { on, once } from 'node:events'
+import { once } from 'node:events'
 import {
   type AnnounceRequest,
   decodeUdpResponse,
@@ -171,16 +171,6 @@ export class UdpClient {
     const [strays, unanswered] = [this.unmatchedDatagrams.length, this.pendingRequests.size]
     await this.connect()
     return this.unmatchedDatagrams.length === strays && this.pendingRequests.size === unanswered
-  }
-
-  /**
-   * Resolves once all datagrams received so far have been processed. The client must have a `from` address.
-   */
-  async waitUntilDrained(): Promise<void> {
-    const { address, port } = this.socket.address()
-    // A datagram to this socket itself is delivered after everything that is already queued.
-    this.socket.send(new Uint8Array(0), port, address)
-    for await (const [, from] of on(this.socket, 'message')) if (from.port === port) return
   }
 
   close(): void {

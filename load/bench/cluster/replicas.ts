@@ -30,7 +30,7 @@ export const openCluster = (
     detached: false,
   })
 
-export const pidsOf = ({ replicas }: Replicas): number[] => replicas.map(({ program }) => program.pid)
+export const pidsOf = ({ all }: Replicas): number[] => all.map(({ program }) => program.pid)
 
 /** Returns the value of the first series in /metrics with this name whose line contains `label`, or NaN. */
 export async function fetchMetric({ httpPort }: Replica, name: string, label = ''): Promise<number> {

@@ -74,7 +74,7 @@ export const SCENARIOS: Readonly<Record<string, FailureScenario>> = {
   disk: {
     description: "the leader's disk is slow",
     losesLeader: false,
-    async run({ replicas, leader, addTimelineMark }) {
+    async run({ leader, addTimelineMark }) {
       addTimelineMark(`writes of ${leader.name} take ${SLOW_DISK_LATENCY_MS} ms longer`)
       await leader.control('InjectFault', {
         own: 'OWN_FAULT_SLOW_DISK',

@@ -1,18 +1,22 @@
-// Client for cluster tests. Sends announces and scrapes from many source addresses to any replica, over UDP
+// The checked test client. Sends announces and scrapes from many source addresses to any replica, over UDP
 // or HTTP, and passes every response to the history checker with its arrival time. Requests are never
 // retransmitted. They are remembered after they time out, so that late responses are checked too.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { EventEmitter, once } from 'node:events'
 import type { Agent } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
 import {
   type AnnounceRequest,
   decodeUdpResponse,
+  EVENT_NONE,
+  EVENT_STARTED,
   encodeRequest,
   type Request,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { announceRequest } from '../udp-client.ts'
-import type { ClientRequest, ClientResponse, History } from './history.ts'
+import { forEachConcurrent, until } from '../wait.ts'
+import { type ClientRequest, type ClientResponse, type History, NUM_WANT_ALL, type Peer } from './history.ts'
 import { announceByHttp, createHttpAgent } from './http.ts'
 
 /** Age at which a connection ID is renewed. BEP 15 lets a client use one for a minute. */
@@ -29,7 +33,10 @@ const CONNECT_RETRY_MS = 200
 const SOCKET_BUFFER_BYTES = 8 << 20
 /** Number of requests and responses kept for diagnosing a failure. */
 const MAX_LOG_ENTRIES = 200_000
-const MAX_ANSWERED_IDS = 50_000
+const CONNECT_TIMEOUT_MS = 20_000
+const HASHES_PER_CHECK = 70
+const CHECK_CONCURRENCY = 24
+const CHECK_RETRY_MS = 250
 /** HTTP event names, indexed by BEP 15 event number. */
 const ANNOUNCE_EVENTS = ['', 'completed', 'started', 'stopped'] as const
 
@@ -40,16 +47,16 @@ export type ReplicaEndpoint = {
   /** HTTP announce port. If absent, the replica is contacted over UDP only. */
   readonly httpPort?: number
   /** True while a fault is injected into this replica, so missing responses are expected. */
-  readonly faultInjected: boolean
+  readonly faultInjected?: boolean
 }
 type PendingRequest = {
   source: string
   request: ClientRequest | undefined
   place: ReplicaEndpoint
   sentMs: number
-  hasConnectionId: boolean
-  /** Resolves to the response, or to undefined on timeout. Absent for connect requests. */
-  result?: PromiseWithResolvers<ClientResponse | undefined>
+  timedOut: boolean
+  /** Resolves to the response, or to undefined on timeout. */
+  result: PromiseWithResolvers<ClientResponse | undefined>
 }
 type SourceSocket = {
   readonly address: string
@@ -80,8 +87,6 @@ export class ClusterClient {
   readonly responseStats = new Map<string, ResponseStats>()
   private readonly sources: SourceSocket[] = []
   private readonly inFlight = new Map<number, PendingRequest>()
-  /** Arrival times of recent responses by transaction ID, for detecting duplicates. */
-  private readonly responseTimesById = new Map<number, number>()
   private readonly log: object[] = []
   private readonly responses = new EventEmitter()
   private transactionCounter = 1
@@ -95,7 +100,6 @@ export class ClusterClient {
    * entry, and the response then arrives without address translation.
    */
   private readonly isIgnoredSource: (address: string) => boolean
-  strayResponseCount = 0
   /** Called once per request, on its response or on its timeout (`answeredMs` is then undefined). */
   onOutcome: (done: RequestOutcome) => void = () => {}
 
@@ -146,79 +150,84 @@ export class ClusterClient {
 
   countOutstanding(): number {
     let waiting = 0
-    for (const { hasConnectionId, request } of this.inFlight.values())
-      if (!hasConnectionId && request !== undefined) waiting++
+    for (const { timedOut, request } of this.inFlight.values())
+      if (!timedOut && request !== undefined) waiting++
     return waiting
   }
 
-  /**
-   * Sends a UDP request. Resolves to the response, or to undefined on timeout or if there is no valid
-   * connection ID yet.
-   */
-  request(
-    make: (sentMs: number) => ClientRequest,
-    place: ReplicaEndpoint,
-    address: string,
-  ): Promise<ClientResponse | undefined> {
-    const source = this.sources.find((each) => each.address === address)!
-    const now = performance.now()
-    if (now - source.idAtMs > CONNECTION_ID_RENEW_MS) {
-      this.connect(source, place, now)
-      if (now - source.idAtMs > CONNECTION_ID_RENEW_MS * 1.3) return Promise.resolve(undefined)
-    }
-    const request = make(now)
-    this.history.hasAnnounced(request)
-    const number = this.nextTransactionId()
-    const result = Promise.withResolvers<ClientResponse | undefined>()
-    this.inFlight.set(number, {
-      source: address,
-      request,
-      place,
-      sentMs: now,
-      hasConnectionId: false,
-      result,
-    })
-    source.socket.send(
-      encodeRequest(this.buildRequest(request, source.id, number)),
-      place.port,
-      place.address,
-    )
-    return result.promise
+  /** Waits until every source address has a new connection ID from `target`. */
+  async connect(target: ReplicaEndpoint): Promise<void> {
+    this.clearConnectionIds()
+    for (const source of this.sources)
+      await until(
+        `${target.name} responds to a connect`,
+        CONNECT_TIMEOUT_MS,
+        () => this.renewConnectionId(source, target),
+        10,
+      )
+  }
+
+  /** Scrapes over UDP. The result is that of `announce`. */
+  scrape(target: ReplicaEndpoint, torrents: readonly number[], address = this.addresses[0]!) {
+    return this.send(target, address, { kind: 'scrape', torrents, event: 0, numWant: 0 })
   }
 
   /**
-   * Sends an HTTP announce. Resolves to the response, or to undefined if the outcome is unknown (timeout,
-   * reset or 503).
+   * Resolves to the response. Resolves to undefined if the outcome is unknown (timeout, reset or 503), or if
+   * there is no valid connection ID yet.
    */
-  announceOverHttp(
-    make: (sentMs: number) => ClientRequest,
-    place: ReplicaEndpoint,
-    address: string,
-  ): Promise<ClientResponse | undefined> {
-    const { agent } = this.sources.find((each) => each.address === address)!
-    const now = performance.now()
-    const ask = make(now)
-    this.history.hasAnnounced(ask)
-    const number = this.nextTransactionId()
-    const deferred = Promise.withResolvers<ClientResponse | undefined>()
-    const pending: PendingRequest = {
-      source: address,
-      request: ask,
-      place,
-      sentMs: now,
-      hasConnectionId: false,
-      result: deferred,
+  announce(target: ReplicaEndpoint, peer: Peer, event: number, numWant: number, preferHttp = false) {
+    return this.send(
+      target,
+      peer.address,
+      { kind: 'announce', torrents: [peer.torrent], peer, event, numWant },
+      preferHttp ? target.httpPort : undefined,
+    )
+  }
+
+  /** Announces a new peer in the first swarm from `torrent` on that has room. Every fourth peer is a seeder. */
+  join(target: ReplicaEndpoint, torrent: number) {
+    const { history } = this
+    for (let i = 0; i < history.torrentCount; i++) {
+      const next = (torrent + i) % history.torrentCount
+      const peer = history.newPeer(next, this.addresses[0]!, history.peersOf(next).length % 4 === 0)
+      if (peer !== undefined) return this.announce(target, peer, EVENT_STARTED, 0)
     }
-    this.inFlight.set(number, pending)
-    const { numWant, event, left, ...request } = this.buildRequest(ask, 0n, number) as AnnounceRequest
-    const query = { ...request, left, numwant: numWant, event: ANNOUNCE_EVENTS[event]! }
-    const to = { address: place.address, httpPort: place.httpPort! }
-    void announceByHttp(agent, to, query, 2 * RESPONSE_TIMEOUT_MS).then((result) => {
-      if (!this.inFlight.delete(number)) return
-      if (result !== undefined) return this.settle(pending, result, performance.now())
-      if (!pending.hasConnectionId) this.markTimedOut(pending, performance.now())
-    })
-    return deferred.promise
+    return undefined
+  }
+
+  /**
+   * Scrapes every swarm at `target`, and then lists its peers. The history checks the responses. The scrapes
+   * come first, because an announce would add a lost peer again. A list never includes its requester, so
+   * `requesters` can name several by their position among the swarm's peers.
+   */
+  async checkAllSwarms(
+    target: ReplicaEndpoint,
+    { attempts = 4, requesters = [0], allowErrors = false } = {},
+  ): Promise<void> {
+    const { history } = this
+    const requestEach = <T>(items: T[], send: (item: T) => true | Promise<ClientResponse | undefined>) =>
+      forEachConcurrent(items, CHECK_CONCURRENCY, async (item) => {
+        for (let i = 0; i < attempts; i++) {
+          const response = await send(item)
+          if (response === true || (response !== undefined && (allowErrors || response.kind !== 'error')))
+            return
+          await sleep(CHECK_RETRY_MS)
+        }
+        history.recordViolation(`${target.name} ignores or rejects the check of swarm ${item}`)
+      })
+    const torrents = Array.from({ length: history.torrentCount }, (_, i) => i)
+    const groups = Map.groupBy(torrents, (torrent) => Math.floor(torrent / HASHES_PER_CHECK))
+    await requestEach([...groups.values()], (group) => this.scrape(target, group))
+    for (const position of requesters)
+      await requestEach(torrents, (torrent) => {
+        const now = performance.now()
+        const peer = history
+          .peersOf(torrent)
+          .filter((each) => each.waiting === 0 && history.isPresent(each, now))
+          .at(position)
+        return peer === undefined || this.announce(target, peer, EVENT_NONE, NUM_WANT_ALL)
+      })
   }
 
   /** Resets the response statistics of all replicas. */
@@ -231,8 +240,10 @@ export class ClusterClient {
 
   /** Waits until every request already sent to these replicas has a response or has timed out. */
   async waitForOutstanding(names: readonly string[]): Promise<void> {
-    const asked = [...this.inFlight.values()].filter(({ place }) => names.includes(place.name))
-    await Promise.all(asked.map(({ result }) => result?.promise))
+    const asked = [...this.inFlight.values()].filter(
+      ({ place, request }) => request !== undefined && names.includes(place.name),
+    )
+    await Promise.all(asked.map(({ result }) => result.promise))
   }
 
   /** Waits until any replicas have acknowledged `count` more announces. Rejects after `timeoutMs`. */
@@ -278,24 +289,62 @@ export class ClusterClient {
     if (this.log.length > MAX_LOG_ENTRIES) this.log.splice(0, MAX_LOG_ENTRIES / 4)
   }
 
-  private nextTransactionId(): number {
-    this.transactionCounter = (this.transactionCounter + 1) & 0x7fffffff
+  private async send(
+    place: ReplicaEndpoint,
+    address: string,
+    fields: Omit<ClientRequest, 'replica' | 'sentMs'>,
+    httpPort?: number,
+  ): Promise<ClientResponse | undefined> {
+    const source = this.sources.find((each) => each.address === address)!
+    if (httpPort === undefined && !this.renewConnectionId(source, place)) return undefined
+    const request = { ...fields, replica: place.name, sentMs: performance.now() }
+    this.history.hasAnnounced(request)
+    const transactionId = this.addPending(address, place, request)
+    const pending = this.inFlight.get(transactionId)!
+    const message = this.buildRequest(request, source.id, transactionId)
+    if (httpPort === undefined) source.socket.send(encodeRequest(message), place.port, place.address)
+    else {
+      const query = {
+        ...(message as AnnounceRequest),
+        numwant: request.numWant,
+        event: ANNOUNCE_EVENTS[request.event]!,
+      }
+      void announceByHttp(source.agent, { ...place, httpPort }, query, 2 * RESPONSE_TIMEOUT_MS).then(
+        (result) => {
+          if (!this.inFlight.delete(transactionId)) return
+          if (result !== undefined) this.settle(pending, result, performance.now())
+          else if (!pending.timedOut) this.markTimedOut(pending, performance.now())
+        },
+      )
+    }
+    return pending.result.promise
+  }
+
+  /** Returns the transaction ID for a new request, which is a connect if `request` is absent. */
+  private addPending(source: string, place: ReplicaEndpoint, request?: ClientRequest): number {
+    this.inFlight.set(++this.transactionCounter, {
+      source,
+      place,
+      request,
+      sentMs: performance.now(),
+      timedOut: false,
+      result: Promise.withResolvers(),
+    })
     return this.transactionCounter
   }
 
-  /** Requests a connection ID. An ID from any replica is valid at every replica. */
-  private connect(source: SourceSocket, place: ReplicaEndpoint, now: number): void {
-    if (now - source.idRequestedMs < CONNECT_RETRY_MS) return
-    source.idRequestedMs = now
-    const number = this.nextTransactionId()
-    this.inFlight.set(number, {
-      source: source.address,
-      request: undefined,
-      place,
-      sentMs: now,
-      hasConnectionId: false,
-    })
-    source.socket.send(encodeRequest({ kind: 'connect', transactionId: number }), place.port, place.address)
+  /**
+   * Requests a connection ID if one is due. Returns true if the current one is still valid. An ID from any
+   * replica is valid at every replica.
+   */
+  private renewConnectionId(source: SourceSocket, place: ReplicaEndpoint): boolean {
+    const now = performance.now()
+    if (now - source.idAtMs > CONNECTION_ID_RENEW_MS && now - source.idRequestedMs >= CONNECT_RETRY_MS) {
+      source.idRequestedMs = now
+      const transactionId = this.addPending(source.address, place)
+      source.socket.send(encodeRequest({ kind: 'connect', transactionId }), place.port, place.address)
+    }
+    return now - source.idAtMs <= CONNECTION_ID_RENEW_MS * 1.3
   }
 
   private buildRequest(ask: ClientRequest, connectionId: bigint, transactionId: number): Request {
@@ -324,10 +373,7 @@ export class ClusterClient {
   }
 
   private onDatagram(source: SourceSocket, bytes: Buffer, from: string): void {
-    if (this.isIgnoredSource(from)) {
-      this.strayResponseCount++
-      return
-    }
+    if (this.isIgnoredSource(from)) return
     const now = performance.now()
     const response = decodeUdpResponse(bytes, 4)
     if (response.kind === 'refused') {
@@ -338,16 +384,11 @@ export class ClusterClient {
     }
     const pending = this.inFlight.get(response.transactionId >>> 0)
     if (pending === undefined) {
-      const before = this.responseTimesById.get(response.transactionId >>> 0)
-      const how =
-        before === undefined ? 'without a request' : `twice, first ${(now - before).toFixed(0)} ms ago`
+      const how = response.transactionId >>> 0 > this.transactionCounter ? 'without a request' : 'twice'
       this.appendToLog({ from, unexpected: response, how })
       this.history.recordViolation(`${from} responded ${how}: ${response.kind}`)
       return
     }
-    this.responseTimesById.set(response.transactionId >>> 0, now)
-    if (this.responseTimesById.size > MAX_ANSWERED_IDS)
-      this.responseTimesById.delete(this.responseTimesById.keys().next().value!)
     const { request, place } = pending
     this.inFlight.delete(response.transactionId >>> 0)
     if (from !== place.address)
@@ -364,39 +405,43 @@ export class ClusterClient {
       this.history.recordViolation(
         `${place.name} sent a response of type ${response.kind} to a request of type ${request.kind}`,
       )
-      pending.result?.resolve(undefined)
+      pending.result.resolve(undefined)
       return
     }
     const result: ClientResponse =
       response.kind === 'announce'
-        ? { kind: 'announce', counts: response, peers: response.peers }
+        ? {
+            kind: 'announce',
+            counts: { seeders: response.seeders, leechers: response.leechers },
+            peers: response.peers,
+          }
         : (response as Exclude<ClientResponse, { kind: 'announce' }>)
     this.settle(pending, result, now)
   }
 
   private settle(pending: PendingRequest, result: ClientResponse, now: number): void {
-    const { request, place, hasConnectionId, result: deferred } = pending
-    if (!hasConnectionId) this.reportOutcome(pending, now)
+    const { request, place, timedOut, result: deferred } = pending
+    if (!timedOut) this.reportOutcome(pending, now)
     for (const one of [this.statsOf(place.name), this.statsOf(ALL_REPLICAS)]) {
       one.longestMs = Math.max(one.longestMs, now - one.lastMs)
       one.lastMs = now
       one.responses++
     }
-    this.record(request!, result, now, hasConnectionId)
-    this.history.checkResponse(request!, result, now, hasConnectionId)
-    deferred?.resolve(result)
+    this.record(request!, result, now, timedOut)
+    this.history.checkResponse(request!, result, now, timedOut)
+    deferred.resolve(result)
     this.responses.emit('answer')
   }
 
   /** Records a request as unanswered. */
   private markTimedOut(pending: PendingRequest, now: number): void {
-    pending.hasConnectionId = true
+    pending.timedOut = true
     if (pending.request !== undefined) {
       this.reportOutcome(pending, undefined)
       this.record(pending.request, undefined, now, false)
       this.history.recordTimeout(pending.request)
     }
-    pending.result?.resolve(undefined)
+    pending.result.resolve(undefined)
   }
 
   private reportOutcome(
@@ -430,7 +475,7 @@ export class ClusterClient {
     this.lastSweepAtMs = now
     for (const [number, pending] of this.inFlight) {
       if (now - pending.sentMs < RESPONSE_TIMEOUT_MS) break
-      if (!pending.hasConnectionId) {
+      if (!pending.timedOut) {
         this.markTimedOut(pending, now)
         if (
           pending.request !== undefined &&

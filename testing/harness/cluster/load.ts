@@ -6,7 +6,7 @@
 import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import type { Random } from '../../sim/random.ts'
 import type { ClusterClient, ReplicaEndpoint } from './client.ts'
-import { type ClientRequest, type History, MAX_SWARM_SIZE, NUM_WANT_ALL, type Peer } from './history.ts'
+import { type History, MAX_SWARM_SIZE, NUM_WANT_ALL, type Peer } from './history.ts'
 
 const TICK_MS = 5
 /** Maximum backlog that the generator catches up on after falling behind. */
@@ -22,19 +22,21 @@ const MAX_REPLICA_SWITCHES = 3
 const MAX_IN_FLIGHT = 20_000
 
 export class Load {
-  private readonly client: ClusterClient
-  private readonly history: History
-  private readonly random: Random
+  protected readonly client: ClusterClient
+  protected readonly history: History
+  protected readonly random: Random
   /**
    * A separate generator, because hops depend on response timing and must not shift the main random sequence.
    */
   private readonly switchRandom: Random
   private readonly stalenessBoundMs: number
   private readonly requestsPerSecond: (targets: number) => number
-  private readonly targets: () => readonly ReplicaEndpoint[]
-  private timer: NodeJS.Timeout | undefined
+  protected readonly targets: () => readonly ReplicaEndpoint[]
+  protected timer: NodeJS.Timeout | undefined
   private nextRequestAtMs = 0
   private targetIndex = 0
+  /** A request for a swarm of N peers is a join with odds of at most this number to N. */
+  protected readonly joinOdds: number = MAX_SWARM_SIZE
 
   /**
    * `perSecond` returns the total request rate for a number of targets. `boundMs` is the staleness bound:
@@ -70,37 +72,42 @@ export class Load {
 
   private tick(): void {
     const now = performance.now()
-    const targets = this.targets()
-    if (targets.length === 0) return
-    const stepMs = 1000 / this.requestsPerSecond(targets.length)
+    const stepMs = 1000 / this.requestsPerSecond(Math.max(1, this.targets().length))
     this.nextRequestAtMs = Math.max(this.nextRequestAtMs, now - MAX_BACKLOG_MS)
-    for (; this.nextRequestAtMs <= now; this.nextRequestAtMs += stepMs) {
-      this.targetIndex = (this.targetIndex + 1) % targets.length
-      if (this.client.countOutstanding() < MAX_IN_FLIGHT) this.sendOneRequest(targets[this.targetIndex]!, now)
-    }
+    for (; this.nextRequestAtMs <= now; this.nextRequestAtMs += stepMs)
+      if (this.client.countOutstanding() < MAX_IN_FLIGHT) this.sendOneRequest(now)
   }
 
-  private sendOneRequest(target: ReplicaEndpoint, now: number): void {
-    const { random, client } = this
-    const drawn = random.nextFraction()
-    if (drawn < (target.faultInjected ? 0.85 : 0.2)) {
-      const torrents = Array.from({ length: HASHES_PER_SCRAPE }, () =>
-        random.below(this.history.torrentCount),
-      )
-      void client.request(
-        (sentMs) => ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }),
-        target,
-        random.pick(client.addresses),
-      )
-      return
-    }
+  protected nextTarget(): ReplicaEndpoint | undefined {
+    const targets = this.targets()
+    return targets[++this.targetIndex % targets.length]
+  }
+
+  protected sendOneRequest(now: number): void {
+    const target = this.nextTarget()
+    if (target === undefined) return
+    if (this.random.chance(target.faultInjected ? 0.85 : 0.2)) return void this.scrape(target)
     const act = this.nextAction(now)
     if (act === undefined) return
-    const { peer, event } = act
-    // Most announces request a few peers, as clients do. The rest request all, so that the whole list can be
-    // checked.
-    const numWant = random.chance(0.15) ? NUM_WANT_ALL : random.pick([0, 30, 50])
-    this.sendAnnounce(target, peer, event, numWant, random.chance(HTTP_FRACTION), MAX_REPLICA_SWITCHES)
+    this.sendAnnounce(
+      target,
+      act.peer,
+      act.event,
+      this.nextNumWant(),
+      this.random.chance(HTTP_FRACTION),
+      MAX_REPLICA_SWITCHES,
+    )
+  }
+
+  protected scrape(target: ReplicaEndpoint) {
+    const { random, client, history } = this
+    const torrents = Array.from({ length: HASHES_PER_SCRAPE }, () => random.below(history.torrentCount))
+    return client.scrape(target, torrents, random.pick(client.addresses))
+  }
+
+  /** Most announces request a few peers, as clients do. The rest request all, so that the list is checked. */
+  protected nextNumWant(): number {
+    return this.random.chance(0.15) ? NUM_WANT_ALL : this.random.pick([0, 30, 50])
   }
 
   private sendAnnounce(
@@ -111,13 +118,7 @@ export class Load {
     byHttp: boolean,
     hopsLeft: number,
   ): void {
-    const { client } = this
-    const make = (sentMs: number): ClientRequest =>
-      makeAnnounceRequest(target.name, peer, event, numWant, sentMs)
-    const pending =
-      byHttp && target.httpPort !== undefined
-        ? client.announceOverHttp(make, target, peer.address)
-        : client.request(make, target, peer.address)
+    const pending = this.client.announce(target, peer, event, numWant, byHttp)
     const sentMs = performance.now()
     void pending.then((response) => {
       if (event === EVENT_NONE) return
@@ -163,11 +164,11 @@ export class Load {
   }
 
   /** Picks a random peer and its next event. Returns undefined if that peer cannot announce now. */
-  private nextAction(now: number): { peer: Peer; event: number } | undefined {
+  protected nextAction(now: number): { peer: Peer; event: number } | undefined {
     const { random, history } = this
     const torrent = random.below(history.torrentCount)
     const peers = history.peersOf(torrent)
-    const at = random.below(MAX_SWARM_SIZE)
+    const at = random.below(Math.min(MAX_SWARM_SIZE, peers.length + this.joinOdds))
     if (at >= peers.length) {
       const peer = history.newPeer(
         torrent,
@@ -178,19 +179,10 @@ export class Load {
     }
     const peer = peers[at]!
     if (peer.waiting > 0 || now - peer.ackMs < this.stalenessBoundMs || peer.mayLeave) return undefined
-    if (history.isGone(peer, now)) return { peer, event: EVENT_STARTED }
-    if (!history.isPresent(peer, now)) return { peer, event: EVENT_STARTED }
+    if (history.isGone(peer, now) || !history.isPresent(peer, now)) return { peer, event: EVENT_STARTED }
     const drawn = random.nextFraction()
     if (drawn < 0.2) return { peer, event: EVENT_STOPPED }
     if (drawn < 0.35 && !peer.seeder) return { peer, event: EVENT_COMPLETED }
     return { peer, event: EVENT_NONE }
   }
 }
-
-export const makeAnnounceRequest = (
-  replica: string,
-  peer: Peer,
-  event: number,
-  numWant: number,
-  sentMs: number,
-): ClientRequest => ({ kind: 'announce', replica, torrents: [peer.torrent], peer, event, numWant, sentMs })
