@@ -159,13 +159,11 @@ describe('Helm chart', () => {
       valueAtPath(findOnlyManifest(await renderManifests(...toSetFlags(values)), 'TrackerCluster'), 'spec')
     const own = await spec({ 'cluster.tls.mode': 'required', 'cluster.passkeys': 'off' })
     assert.deepEqual([valueAtPath(own, 'tls'), valueAtPath(own, 'passkeys')], [{ mode: 'required' }, 'off'])
+    assert.match(
+      JSON.stringify(await renderManifests(...toSetFlags({ 'tests.timeoutSeconds': 7 }))),
+      /"--\w+=7"/,
+    )
     // YAML parses an unquoted `off` as false.
-    assert.equal(valueAtPath(await spec({ 'cluster.tickets': false }), 'tickets'), 'off')
-    for (const name of ['timeoutSeconds', 'patienceSeconds'])
-      assert.match(
-        JSON.stringify(await renderManifests(...toSetFlags({ [`tests.${name}`]: 7 }))),
-        /"--\w+=7"/,
-      )
     const bare = await spec({ 'cluster.tls.mode': false, 'cluster.passkeys': false })
     assert.deepEqual([valueAtPath(bare, 'tls'), valueAtPath(bare, 'passkeys')], [{ mode: 'off' }, 'off'])
     const all = await renderManifests(
@@ -602,16 +600,8 @@ describe('Helm chart', () => {
       /http:\/\/skep-http.ns:8168\/announce/,
     )
     assert.match(await notes(), /each URL in its own tier/)
-    assert.doesNotMatch(await notes(), /deprecated/)
-    const old = toSetFlags({ 'cluster.tickets': 'required', 'tests.patienceSeconds': 7 })
-    assert.match(
-      await notes(...old),
-      /Clients need a passkey.*cluster.tickets is deprecated.*Use cluster.passkeys.*Use tests.timeoutSeconds/s,
-    )
-    assert.doesNotMatch(
-      await notes(...old, ...toSetFlags({ 'cluster.passkeys': false })),
-      /Clients need a passkey/,
-    )
+    assert.match(await notes(...toSetFlags({ 'cluster.passkeys': 'required' })), /Clients need a passkey/)
+    assert.doesNotMatch(await notes(...toSetFlags({ 'cluster.passkeys': false })), /Clients need a passkey/)
     const own = await notes(
       ...toSetFlags({ 'cluster.services.perReplica.enabled': true, 'cluster.replicas': 2 }),
     )

@@ -92,8 +92,7 @@ spec:
                   default: 7
                 withCredentials:
                   description: Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict
-                    access to the backup volume if you enable this. Requires replicas of version 0.5.0 or
-                    later. Defaults to false.
+                    access to the backup volume if you enable this. Defaults to false.
                   type: boolean
                   default: false
                 storage:

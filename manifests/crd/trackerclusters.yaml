@@ -498,13 +498,6 @@ spec:
                     - "off"
                     - optional
                     - required
-                tickets:
-                  description: "Deprecated: use passkeys, which takes precedence."
-                  type: string
-                  enum:
-                    - "off"
-                    - optional
-                    - required
                 denyNetworks:
                   description: Client networks that the tracker does not serve, in CIDR notation such as 192.0.2.0/24. At most
                     1000 entries; [] clears the list. If unset, the list is managed with `skep ctl access
@@ -584,9 +577,9 @@ spec:
                         'control-host', 'control-port', 'initial-members', 'join', 'peers-file', 'shard',
                         'shard-join', 'replica-port', 'replica-host', 'replica-address', 'learner',
                         'max-voters', 'prefer-highest', 'keepalive', 'missed', 'consistency', 'data-dir',
-                        'network-key-file', 'purge-on-stop', 'memory', 'allow-private', 'allow-private-ips',
-                        'tickets', 'passkeys', 'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts',
-                        'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
+                        'network-key-file', 'purge-on-stop', 'memory', 'allow-private-ips', 'passkeys',
+                        'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts', 'allow-list', 'deny-list',
+                        'trusted-proxies', 'config'])"
                       message: spec.options contains an option that the operator manages; most such options have their own spec
                         field
                 purgeOnDelete:
@@ -952,10 +945,6 @@ spec:
                   description: Desired number of replicas. With autoscaling, the operator chooses it.
                   type: integer
                   format: int64
-                wishedReplicas:
-                  description: "Deprecated: use desiredReplicas, which has the same value."
-                  type: integer
-                  format: int64
                 selector:
                   description: Label selector for the pods. Used by the scale subresource.
                   type: string
@@ -1001,7 +990,7 @@ spec:
                         description: Raft member ID. It is a decimal string because it may exceed the precision of a JSON number.
                         type: string
                       role:
-                        description: Role of the replica in the Raft group. Silent is the deprecated name of Unreachable.
+                        description: Role of the replica in the Raft group.
                         type: string
                         enum:
                           - Leader
@@ -1010,7 +999,6 @@ spec:
                           - Joining
                           - Removed
                           - Unreachable
-                          - Silent
                           - Stopped
                       ready:
                         description: True if the replica is ready to serve clients.
@@ -1025,7 +1013,7 @@ spec:
                       node:
                         description: Node of the pod.
                         type: string
-                      silentSince:
+                      unreachableSince:
                         description: Time since which neither the operator nor the leader has heard from the member, in RFC 3339
                           format.
                         type: string

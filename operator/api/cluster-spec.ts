@@ -552,7 +552,6 @@ const SPEC_FIELDS_SCHEMA = v.object({
       'rejected) or "required". Quote "off", or YAML parses it as a boolean. If unset, the value set ' +
       'with `skep ctl settings` applies, which is initially "off".',
   ),
-  tickets: optionalField(OFF_OPTIONAL_REQUIRED_SCHEMA, 'Deprecated: use passkeys, which takes precedence.'),
   denyNetworks: optionalField(
     listWithMaxItems(
       cidrSchema('192.0.2.0/24', (range) => parseNetwork(range) !== null),

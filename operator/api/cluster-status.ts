@@ -43,8 +43,8 @@ const MEMBER_STATUS_SCHEMA = v.object({
     'Raft member ID. It is a decimal string because it may exceed the precision of a JSON number.',
   ),
   role: requiredField(
-    v.picklist(['Leader', 'Voter', 'Learner', 'Joining', 'Removed', 'Unreachable', 'Silent', 'Stopped']),
-    'Role of the replica in the Raft group. Silent is the deprecated name of Unreachable.',
+    v.picklist(['Leader', 'Voter', 'Learner', 'Joining', 'Removed', 'Unreachable', 'Stopped']),
+    'Role of the replica in the Raft group.',
   ),
   ready: requiredField(BOOLEAN_SCHEMA, 'True if the replica is ready to serve clients.'),
   lag: optionalField(
@@ -53,7 +53,7 @@ const MEMBER_STATUS_SCHEMA = v.object({
   ),
   version: optionalField(STRING_SCHEMA, 'Skep version that the replica runs.'),
   node: optionalField(STRING_SCHEMA, 'Node of the pod.'),
-  silentSince: optionalField(
+  unreachableSince: optionalField(
     STRING_SCHEMA,
     'Time since which neither the operator nor the leader has heard from the member, in RFC 3339 format.',
   ),
@@ -152,7 +152,6 @@ export const CLUSTER_STATUS_SCHEMA = v.object({
     INT64_SCHEMA,
     'Desired number of replicas. With autoscaling, the operator chooses it.',
   ),
-  wishedReplicas: optionalField(INT64_SCHEMA, 'Deprecated: use desiredReplicas, which has the same value.'),
   selector: optionalField(STRING_SCHEMA, 'Label selector for the pods. Used by the scale subresource.'),
   announcesPerSecond: optionalField(v.number(), 'Recent announces per second, summed over all replicas.'),
   torrents: optionalField(INT64_SCHEMA, 'Number of torrents in the swarm table.'),

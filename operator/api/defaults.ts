@@ -1,7 +1,6 @@
 // Applies defaults to a TrackerCluster spec. The result is fully populated, also for an object that was
 // stored under an older CRD.
 
-import { migrateDeprecatedSpecFields } from './aliases.ts'
 import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
 import { applyDefaults, type DefaultedValueOf } from './schema.ts'
 import type { OwnedObjectDecisions } from './steps.ts'
@@ -29,7 +28,7 @@ export const withDefaultImageRepository = <R extends Pick<TrackerCluster, 'spec'
  * Returns the spec with all defaults applied. `version` is the operator's version and the default image tag.
  */
 export const withSpecDefaults = (spec: TrackerClusterSpec, version: string): SpecWithDefaults => {
-  const s = applyDefaults(CLUSTER_SPEC_SCHEMA, migrateDeprecatedSpecFields(spec))
+  const s = applyDefaults(CLUSTER_SPEC_SCHEMA, spec)
   return {
     ...s,
     image: { ...s.image, tag: s.image.tag ?? version },

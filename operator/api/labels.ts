@@ -74,8 +74,8 @@ export type ClusterComponent =
   | 'peers'
   | 'udp'
   | 'http'
-  | 'own-udp'
-  | 'own-http'
+  | 'replica-udp'
+  | 'replica-http'
   | 'job'
   | 'backup'
 
@@ -138,7 +138,7 @@ export const SHARD_OF_LABEL = 'skep.dev/shard-of'
 export const SHARD_NUMBER_LABEL = 'skep.dev/shard'
 /** Label of a shard's TrackerCluster that holds no data any more, and that the user can delete. */
 export const SHARD_REMOVED_LABEL = 'skep.dev/shard-removed'
-/** Pod label with the name of shard 0's TrackerCluster. The pods of earlier releases have it too. */
+/** Pod label with the name of shard 0's TrackerCluster. */
 export const INSTANCE_LABEL = 'app.kubernetes.io/instance'
 
 type Labeled = { readonly metadata: Pick<KubeObject['metadata'], 'name' | 'labels'> }

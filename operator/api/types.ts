@@ -107,7 +107,6 @@ const POLICY_STATUS_SCHEMA = v.object({
     STRING_SCHEMA,
     'Number of replicas that have applied the list, such as "3 of 3".',
   ),
-  inForce: optionalField(STRING_SCHEMA, 'Deprecated: use appliedReplicas, which has the same value.'),
   conditions: CONDITIONS_FIELD,
 })
 
@@ -149,7 +148,7 @@ export const BACKUP_SPEC_SCHEMA = v.object({
     BOOLEAN_SCHEMA,
     false,
     'Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict ' +
-      'access to the backup volume if you enable this. Requires replicas of version 0.5.0 or later.',
+      'access to the backup volume if you enable this.',
   ),
   storage: fieldWithCrdDefault(BACKUP_STORAGE_SCHEMA, {}, 'Volume that stores the backup files.'),
 })

@@ -108,7 +108,7 @@ export const createAccessListClient = (clients: ControlClientFactory): AccessLis
 
 /**
  * Looks up the name of the protobuf enum `value` in `names` and returns `{ [key]: name }`. Returns an empty
- * object if the value is unknown or missing, as it is from an older replica.
+ * object if the value is unknown or missing.
  */
 const fieldWithEnumName = <K extends string>(
   key: K,

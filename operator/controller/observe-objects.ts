@@ -174,7 +174,7 @@ export const toObservedPerReplicaService = (
     selectedPodOrdinal: parseOrdinalSuffix(cluster, selector[POD_NAME_LABEL] ?? ''),
     exposure: toObservedService(
       object,
-      object.metadata.labels?.[COMPONENT_LABEL] === 'own-udp' ? 'udp' : 'http',
+      object.metadata.labels?.[COMPONENT_LABEL] === 'replica-udp' ? 'udp' : 'http',
     ),
   }
 }

@@ -82,7 +82,7 @@ export const observeCluster = async (
     services: (['udp', 'http'] as const).flatMap((part) =>
       api.listCached('Service', namespace, selectorLabels(name, part)).map((s) => toObservedService(s, part)),
     ),
-    perReplicaServices: (['own-udp', 'own-http'] as const).flatMap((part) =>
+    perReplicaServices: (['replica-udp', 'replica-http'] as const).flatMap((part) =>
       api
         .listCached('Service', namespace, selectorLabels(name, part))
         .filter((s) => isControlledBy(s, trackerCluster.metadata.uid))

@@ -138,7 +138,6 @@ const applyPolicyToCluster = async (
       entries: entries.length,
       revision,
       appliedReplicas: appliedText,
-      inForce: appliedText,
     },
     requeueAfterMs: complete ? POLICY_RESYNC_INTERVAL_MS : REQUEUE_WHEN_NOT_READY_MS,
     patchedPolicy,

@@ -327,8 +327,10 @@ const parseStatusLine = (
 ): TrackerClusterStatus => {
   const members: MemberStatusEntry[] = pods.flatMap((p) => {
     const lost = /lost\(([^)]*)\)/.exec(podFlagsTextOf(lines, p.ordinal))
-    const silentSince = lost === null ? undefined : formatRfc3339(nowMs - parseDurationMs(lost[1]!))
-    return silentSince === undefined ? [] : [{ name: p.name, role: 'Unreachable', ready: false, silentSince }]
+    const unreachableSince = lost === null ? undefined : formatRfc3339(nowMs - parseDurationMs(lost[1]!))
+    return unreachableSince === undefined
+      ? []
+      : [{ name: p.name, role: 'Unreachable', ready: false, unreachableSince }]
   })
   const voters = raft.filter((m) => m.isVoter).length
   const formed = {

@@ -7,7 +7,6 @@ import { replicaPodName } from '../api/names.ts'
 import type { LoadedCertificateStatus, ObservedCertificate, ObservedCluster } from '../api/observed.ts'
 import type { Condition, TlsMode } from '../api/types.ts'
 import { formatRfc3339 } from '../api/units.ts'
-import { imageLacksFeature } from '../api/versions.ts'
 import type { PlannerDecision, PlannerView } from './view.ts'
 
 /** A certificate that expires within this time (14 days) sets the CertificatesReady condition to False. */
@@ -25,15 +24,12 @@ type TlsDecisionInput = Pick<
  */
 export const decideTlsMode = (observed: TlsDecisionInput): TlsMode => {
   const { trackerCluster, certificate, statefulSet } = observed
-  if (certificate === null || isImageTooOldForTls(observed)) return 'off'
+  if (certificate === null) return 'off'
   // An operator-generated Secret is always created before the pods.
   const isUsable = certificate.isOperatorGenerated || certificate.error === ''
   const isEnabled = statefulSet !== null && statefulSet.clientTlsMode !== 'off'
   return isUsable || isEnabled ? withSpecDefaults(trackerCluster.spec, '').tls.mode : 'off'
 }
-
-const isImageTooOldForTls = ({ trackerCluster, operatorVersion }: TlsDecisionInput): boolean =>
-  imageLacksFeature('tls', withSpecDefaults(trackerCluster.spec, operatorVersion).image.tag, operatorVersion)
 
 /**
  * Returns a False CertificatesReady condition if the pods cannot be given a certificate that the spec
@@ -42,12 +38,6 @@ const isImageTooOldForTls = ({ trackerCluster, operatorVersion }: TlsDecisionInp
 const missingCertificateCondition = (observed: TlsDecisionInput): ConditionState | null => {
   if (observed.certificate === null || decideTlsMode(observed) !== 'off') return null
   const { secretName, error } = observed.certificate
-  if (isImageTooOldForTls(observed))
-    return {
-      status: 'False',
-      reason: 'UnsupportedVersion',
-      message: `image tag ${withSpecDefaults(observed.trackerCluster.spec, observed.operatorVersion).image.tag} does not support TLS certificates: spec.tls requires a newer image`,
-    }
   return {
     status: 'False',
     reason: 'SecretMissing',

@@ -373,8 +373,6 @@ export const computeClusterStatus = (
     readyReplicas: countReadyPods(v),
     ...(voting === undefined ? {} : { voters: voting }),
     desiredReplicas: v.desiredScale.replicas,
-    // `wishedReplicas` is deprecated, but a version 0.4.0 operator reads it for autoscaling after a rollback.
-    wishedReplicas: v.desiredScale.replicas,
     ...(v.readReplicas === 0 ? {} : { readReplicas: v.readReplicas }),
     selector: replicaPodLabelSelector(v.clusterName),
     announcesPerSecond: roundOrKeepPreviousValue(
@@ -453,7 +451,7 @@ const memberStatusEntryOf = (v: PlannerView, ordinal: number): MemberStatusEntry
     ...(lag === undefined ? {} : { lag }),
     ...(version === undefined ? {} : { version }),
     ...(pod === undefined || pod.nodeName === '' ? {} : { node: pod.nodeName }),
-    ...(silent === undefined ? {} : { silentSince: formatRfc3339(silent) }),
+    ...(silent === undefined ? {} : { unreachableSince: formatRfc3339(silent) }),
     ...(detail === '' ? {} : { detail }),
   }
 }

@@ -6,7 +6,6 @@
 import { type SpecWithDefaults, withSpecDefaults } from '../api/defaults.ts'
 import type { ObservedCluster, ObservedMulticast } from '../api/observed.ts'
 import type { Condition } from '../api/types.ts'
-import { imageLacksFeature, MIN_VERSION_BY_FEATURE } from '../api/versions.ts'
 import type { PlannerView } from './view.ts'
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
@@ -19,15 +18,13 @@ type MulticastDecisionInput = Pick<
 >
 
 /**
- * True if pods get the multicast sidecar. Once enabled, the sidecar stays as long as the spec requests it and
- * the image supports it.
+ * True if pods get the multicast sidecar. Once enabled, the sidecar stays as long as the spec requests it.
  */
 export const shouldAddMulticastSidecar = (observed: MulticastDecisionInput): boolean => {
   if (observed.multicast === null) return false
-  const rejection = findMulticastRejection(observed, observed.multicast)
   return (
-    rejection === null ||
-    (observed.statefulSet?.hasMulticastSidecar === true && rejection.reason !== 'UnsupportedVersion')
+    observed.statefulSet?.hasMulticastSidecar === true ||
+    findMulticastRejection(observed, observed.multicast) === null
   )
 }
 
@@ -39,11 +36,6 @@ const findMulticastRejection = (
   const spec = withSpecDefaults(observed.trackerCluster.spec, observed.operatorVersion)
   const { eligibleNodeCount, clustersUsingHostPorts, olderClusterUsingSameGroup, podSecurityLevel } =
     environment
-  if (imageLacksFeature('multicast', spec.image.tag, observed.operatorVersion))
-    return {
-      reason: 'UnsupportedVersion',
-      message: `image tag ${spec.image.tag} has no multicast sidecar, which requires version ${MIN_VERSION_BY_FEATURE.multicast.join('.')} or later`,
-    }
   if (podSecurityLevel === 'baseline' || podSecurityLevel === 'restricted')
     return {
       reason: 'PodSecurity',

@@ -3,7 +3,6 @@
 // decision is safe to repeat.
 
 import { formatCount } from '@skep/wire/format.ts'
-import { deprecationWarnings } from '../api/aliases.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { PlannedKubeEvent, ReconcilePlan } from '../api/steps.ts'
 import type { Condition, LastOperatorStep } from '../api/types.ts'
@@ -240,15 +239,6 @@ const kubeEventsToRecord = (
   const events: PlannedKubeEvent[] = []
   if (decision.step.kind !== 'none' && !again)
     events.push({ type: 'Normal', reason: decision.reason, message: decision.message })
-  const { spec, metadata } = v.observed.trackerCluster
-  // Warn about deprecated fields once per spec change, and once after an upgrade from an older operator,
-  // which is recognized by a status without `desiredReplicas`.
-  if (
-    v.status.observedGeneration !== metadata.generation ||
-    v.observed.trackerCluster.status?.desiredReplicas === undefined
-  )
-    for (const message of deprecationWarnings(spec))
-      events.push({ type: 'Warning', reason: 'DeprecatedField', message })
   if (v.desiredScale.autoscaleChangeReason !== '')
     events.push({
       type: 'Normal',

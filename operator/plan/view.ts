@@ -2,7 +2,6 @@
 // desired numbers of replicas and voters, and how long replicas have been unreachable. Membership always
 // comes from Raft and is never inferred from pods.
 
-import { migrateOldStatusNames } from '../api/aliases.ts'
 import { type SpecWithDefaults, withSpecDefaults } from '../api/defaults.ts'
 import { parseOrdinalSuffix, replicaClaimName, replicaPodName } from '../api/names.ts'
 import type {
@@ -87,7 +86,7 @@ export type PlannerView = {
 
 export const buildPlannerView = (observed: ObservedCluster, nowMs: number): PlannerView => {
   const { metadata } = observed.trackerCluster
-  const status = migrateOldStatusNames(observed.trackerCluster.status ?? {})
+  const status = observed.trackerCluster.status ?? {}
   const spec = withSpecDefaults(observed.trackerCluster.spec, observed.operatorVersion)
   const podsByOrdinal = new Map(observed.pods.map((p) => [p.ordinal, p]))
   const statusReportsByOrdinal = recentReportsByOrdinal(observed, podsByOrdinal)
@@ -220,7 +219,7 @@ const findUnreachableSinceTimes = (
     if (reports.has(i) || members.some((m) => m.podOrdinal === i && m.isReachableFromLeader)) continue
     const before = observed.trackerCluster.status?.members?.find(
       (m) => m.name === replicaPodName(cluster, i),
-    )?.silentSince
+    )?.unreachableSince
     const since = parseTimestampToEpochMs(before)
     // Round the time down to whole seconds, as the status stores it, so that the next reconcile sees the same
     // value.

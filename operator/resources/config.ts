@@ -25,7 +25,7 @@ export const NETWORK_KEY_MOUNT_PATH = '/etc/skep-key'
 export const DATA_MOUNT_PATH = '/data'
 export const DEFAULT_TRACKER_UDP_PORT = 6969
 export const DEFAULT_TRACKER_HTTP_PORT = 8168
-const BOOTSTRAP_MODE_CONFIG_MAP_KEY = 'birth'
+const BOOTSTRAP_MODE_CONFIG_MAP_KEY = 'bootstrap'
 const CLUSTER_ID_CONFIG_MAP_KEY = 'cluster-id'
 
 /**
@@ -80,18 +80,11 @@ export const hashOptionsNeedingRestart = (s: SpecWithDefaults): string => {
 const formatConfigJson = (options: Readonly<Record<string, unknown>>): string =>
   `${JSON.stringify(options, null, 2)}\n`
 
-/**
- * True if the image supports `--health-port`. Version 0.1.0 does not, and it rejects unknown options. A tag
- * that does not start with a version is assumed to be newer.
- */
-export const imageSupportsHealthPort = ({ image }: SpecWithDefaults): boolean =>
-  !/^v?0\.1\.0(?![\d.])/.test(image.tag)
-
 const sharedTrackerOptions = (s: SpecWithDefaults): Record<string, unknown> => ({
   ...s.options,
   'udp-port': containerPorts(s).udp,
   'http-port': containerPorts(s).http,
-  ...(imageSupportsHealthPort(s) ? { 'health-port': HEALTH_PROBE_PORT } : {}),
+  'health-port': HEALTH_PROBE_PORT,
   // The control API listens on all IPv4 addresses, because the operator connects from outside the pod. The
   // bearer token and the NetworkPolicy protect the port.
   'control-host': '0.0.0.0',

@@ -23,14 +23,12 @@ import {
 } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
-import { imageLacksFeature } from '../api/versions.ts'
 import { certificateMounts, certificateVolumes, trackerTlsFlags } from './certificates.ts'
 import {
   CONFIG_MOUNT_PATH,
   containerPorts,
   DATA_MOUNT_PATH,
   hashOptionsNeedingRestart,
-  imageSupportsHealthPort,
   NETWORK_KEY_MOUNT_PATH,
 } from './config.ts'
 
@@ -66,12 +64,8 @@ const DEFAULT_CPU_REQUEST = '100m'
 
 export const imageReferenceOf = ({ image }: SpecWithDefaults): string => `${image.repository}:${image.tag}`
 
-/**
- * True if /stats and /metrics move to the health port, which no Service exposes. This is the default unless
- * the spec names an older image. Without a tag in the spec, the replicas run the operator's own version.
- */
-const servesStatsOnHealthPort = ({ spec }: TrackerCluster): boolean =>
-  spec.options?.['stats-port'] !== 'http' && !imageLacksFeature('statsPort', spec.image?.tag ?? '', '')
+/** True if /stats and /metrics move to the health port, which no Service exposes. This is the default. */
+const servesStatsOnHealthPort = ({ spec }: TrackerCluster): boolean => spec.options?.['stats-port'] !== 'http'
 
 /** Returns the StatefulSet's pod template, with `sidecars` as additional containers. */
 export const buildPodTemplate = (
@@ -149,16 +143,13 @@ const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object
       '--config',
       `${CONFIG_MOUNT_PATH}/$(POD_NAME).json`,
       ...trackerTlsFlags(s),
-      // This is a flag because an older image may read the shared ConfigMap during an upgrade.
       ...(hidesStats ? ['--stats-port=health'] : []),
     ],
     env: [{ name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }],
     ports: [
       { name: 'udp', containerPort: udp, protocol: 'UDP' },
       { name: 'http', containerPort: http, protocol: 'TCP' },
-      ...(imageSupportsHealthPort(s)
-        ? [{ name: 'health', containerPort: HEALTH_PROBE_PORT, protocol: 'TCP' }]
-        : []),
+      { name: 'health', containerPort: HEALTH_PROBE_PORT, protocol: 'TCP' },
       { name: 'replica', containerPort: REPLICA_TO_REPLICA_PORT, protocol: 'TCP' },
       { name: 'control', containerPort: CONTROL_API_PORT, protocol: 'TCP' },
     ],
@@ -166,9 +157,9 @@ const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object
     securityContext: containerSecurityContextOf(s),
     // /livez succeeds while the replica waits to join, so that a waiting pod is not killed. The long startup
     // probe allows for log replay. Probes use a dedicated port, which an HTTP flood cannot delay.
-    startupProbe: httpProbe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),
-    livenessProbe: httpProbe(s, '/livez', { periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5 }),
-    readinessProbe: httpProbe(s, '/readyz', { periodSeconds: 1, failureThreshold: 3, timeoutSeconds: 2 }),
+    startupProbe: httpProbe('/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),
+    livenessProbe: httpProbe('/livez', { periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5 }),
+    readinessProbe: httpProbe('/readyz', { periodSeconds: 1, failureThreshold: 3, timeoutSeconds: 2 }),
     // The preStop hook makes the replica transfer leadership and keep serving until load balancers stop
     // routing to it. Datagrams sent to a terminated pod are lost.
     lifecycle: {
@@ -197,8 +188,8 @@ const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object
   }
 }
 
-const httpProbe = (s: SpecWithDefaults, path: string, times: object): object => ({
-  httpGet: { path, port: imageSupportsHealthPort(s) ? 'health' : 'http' },
+const httpProbe = (path: string, times: object): object => ({
+  httpGet: { path, port: 'health' },
   ...times,
 })
 

@@ -105,7 +105,7 @@ export const buildPerReplicaServices = (
       service,
       defaultPort,
     )
-    const metadata = serviceMetadata(resource, base.metadata.name, `own-${part}`, service)
+    const metadata = serviceMetadata(resource, base.metadata.name, `replica-${part}`, service)
     const selector = { ...selectorLabels(name, 'replica'), [POD_NAME_LABEL]: replicaPodName(name, target) }
     return {
       ...base,

@@ -5,7 +5,6 @@
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
-import { DEPRECATED_CHART_VALUE_NAMES } from '../../operator/api/aliases.ts'
 import { findKubeTools } from '../../testing/tools/kube.ts'
 import { buildCrds } from './crd.ts'
 import { renderCrdReference } from './crd-reference.ts'
@@ -28,10 +27,7 @@ export type Files = ReadonlyMap<string, string>
 export function generateFilesWithoutHelm(): Files {
   const crds = buildCrds()
   const files = new Map([['docs/reference/crd.md', renderCrdReference(crds)]])
-  const skep = new Map([
-    ['files/dashboard.json', toJsonText(buildDashboard())],
-    ['files/deprecated-values.json', toJsonText(DEPRECATED_CHART_VALUE_NAMES)],
-  ])
+  const skep = new Map([['files/dashboard.json', toJsonText(buildDashboard())]])
   for (const [name, chart, readme] of [
     ['skep', skep, 'README.in.md'],
     ['skep-operator', operatorChartFiles(CHART_DIR, skep), 'README.operator.in.md'],

@@ -2,7 +2,6 @@
 // of the TrackerCluster spec. Every value must have a `# --` description.
 
 import { parse } from 'yaml'
-import { DEPRECATED_CHART_VALUE_NAMES } from '../../operator/api/aliases.ts'
 import type { Schema } from './crd.ts'
 
 export type ChartValue = {
@@ -85,17 +84,9 @@ export function valuesSchema(chart: string, text: string, crd: Record<string, un
     const [first, second] = value.path
     if (first === 'cluster' && !CHART_ONLY_KEYS.includes(second!)) continue
     setSchemaAtPath(root, value.path, { description: value.description, ...inferValueSchema(value) })
-    for (const [old, now] of Object.entries(DEPRECATED_CHART_VALUE_NAMES))
-      if (now === value.path.join('.'))
-        setSchemaAtPath(root, old.split('.'), {
-          description: `Deprecated: use ${now}.`,
-          ...inferValueSchema(value),
-        })
   }
   const cluster = (root.properties as Record<string, Schema>).cluster
-  // An upgrade with --reuse-values passes the former default of `deleteFirst`.
-  const deleteFirst = { description: 'Deprecated: it has no effect.', type: 'boolean' }
-  if (cluster !== undefined) Object.assign(cluster.properties as Schema, { deleteFirst }, specProperties(crd))
+  if (cluster !== undefined) Object.assign(cluster.properties as Schema, specProperties(crd))
   return root
 }
 
@@ -138,7 +129,7 @@ function specProperties(crd: Record<string, unknown>): Schema {
   // YAML parses an unquoted on or off as a boolean. The template converts it back to a string.
   spec.allowPrivate = { ...spec.allowPrivate, type: ['string', 'boolean', 'null'], enum: undefined }
   spec.allowPrivate = { ...spec.allowPrivate, enum: ['auto', 'on', 'off', true, false, null] }
-  for (const field of ['passkeys', 'tickets']) spec[field] = schemaOrFalse(spec[field]!)
+  spec.passkeys = schemaOrFalse(spec.passkeys!)
   const tls = spec.tls!.properties as Record<string, Schema>
   tls.mode = schemaOrFalse(tls.mode!)
   return spec

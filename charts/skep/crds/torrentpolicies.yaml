@@ -133,9 +133,6 @@ spec:
                 appliedReplicas:
                   description: Number of replicas that have applied the list, such as "3 of 3".
                   type: string
-                inForce:
-                  description: "Deprecated: use appliedReplicas, which has the same value."
-                  type: string
                 conditions:
                   description: Current conditions of the resource.
                   type: array

@@ -2,10 +2,9 @@
 
 {{- define "skep.cluster" -}}{{ .Values.cluster.name | default (include "skep.fullname" .) }}{{- end -}}
 
-{{/* Non-empty if clients need a passkey. cluster.passkeys takes precedence over the deprecated cluster.tickets. */}}
+{{/* Non-empty if clients need a passkey. */}}
 {{- define "skep.passkeysRequired" -}}
-{{- $mode := ternary .Values.cluster.tickets .Values.cluster.passkeys (kindIs "invalid" .Values.cluster.passkeys) -}}
-{{- if eq (toString $mode) "required" }}true{{ end -}}
+{{- if eq (toString .Values.cluster.passkeys) "required" }}true{{ end -}}
 {{- end -}}
 
 {{/* Non-empty if clients must use HTTPS. */}}

@@ -22,14 +22,12 @@ that the CRD defaults apply. An empty denyNetworks list is kept, because omittin
 {{- if and (include "skep.hasOperator" .) $namespaces (not (has .Release.Namespace (splitList "," $namespaces))) }}
 {{- fail (printf "cluster.create: the operator does not watch the namespace %s; add it to operator.namespaces" .Release.Namespace) }}
 {{- end }}
-{{- $values := omit .Values.cluster "create" "name" "labels" "annotations" "deleteFirst" }}
+{{- $values := omit .Values.cluster "create" "name" "labels" "annotations" }}
 {{- $image := dict "repository" .Values.image.repository "tag" (.Values.image.tag | default .Chart.AppVersion) "pullPolicy" .Values.image.pullPolicy "pullSecrets" .Values.image.pullSecrets }}
 {{- $spec := include "skep.prune" (mergeOverwrite (dict "image" $image) (deepCopy $values)) | fromYaml }}
 {{- /* YAML parses an unquoted on or off as a boolean. */ -}}
 {{- if kindIs "bool" $spec.allowPrivate }}{{ $_ := set $spec "allowPrivate" (ternary "on" "off" $spec.allowPrivate) }}{{ end }}
-{{- range list "passkeys" "tickets" }}
-{{- if kindIs "bool" (get $spec .) }}{{ $_ := set $spec . "off" }}{{ end }}
-{{- end }}
+{{- if kindIs "bool" $spec.passkeys }}{{ $_ := set $spec "passkeys" "off" }}{{ end }}
 {{- with $spec.tls }}
 {{- if kindIs "bool" .mode }}{{ $_ := set . "mode" "off" }}{{ end }}
 {{- end }}

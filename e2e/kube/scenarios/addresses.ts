@@ -132,7 +132,7 @@ export const addressesScenario: Scenario = {
     await powerOffReplica(context, await getLeaderPod(context))
     await setSpec(context, { services: { perReplica: { enabled: false } } })
     await waitFor('the per-replica Services are deleted', 60, async () => {
-      const left = await context.target.api.list('services', NAMESPACE, 'skep.dev/part=own-udp')
+      const left = await context.target.api.list('services', NAMESPACE, 'skep.dev/part=replica-udp')
       return left.length === 0 ? undefined : `${left.length} Services are left`
     })
   },

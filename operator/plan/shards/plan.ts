@@ -8,7 +8,6 @@ import { shardClusterName } from '../../api/names.ts'
 import type { ListedShard, ObservedCluster, ObservedShard, ShardList } from '../../api/observed.ts'
 import type { ReconcileStep, ShardChange } from '../../api/steps.ts'
 import type { TrackerCluster, TrackerClusterSpec, TrackerClusterStatus } from '../../api/types.ts'
-import { imageLacksFeature } from '../../api/versions.ts'
 
 /** The part of the planner's view that these checks need. */
 export type PlannerView = {
@@ -82,8 +81,6 @@ export const planShards = (v: PlannerView): PlannerDecision | null => {
   const { sharding } = v.observed
   if (sharding === undefined) return null
   const { shards, list, desiredCount, listError } = sharding
-  if (imageLacksFeature('shards', v.spec.image.tag, v.observed.operatorVersion))
-    return waitDecision('InvalidSpec', `spec.shards: the image ${v.spec.image.tag} does not support shards`)
   if (list === null) return waitDecision(SCALING, `cannot read the list of shards: ${listError}`)
   const change = (request: ShardChange, message: string): PlannerDecision => ({
     step: { kind: 'change-shards', requestPodName: v.leader!.podName, ...request },

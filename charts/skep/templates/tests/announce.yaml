@@ -1,6 +1,6 @@
 {{- /* Skipped if passkeys are required, because the test has none. Create a passkey and run skep announce with its URL instead. */ -}}
 {{- if and .Values.cluster.create (not (include "skep.passkeysRequired" .)) }}
-{{- $timeout := .Values.tests.patienceSeconds | default .Values.tests.timeoutSeconds }}
+{{- $timeout := .Values.tests.timeoutSeconds }}
 {{- $https := include "skep.httpsOnly" . }}
 {{- $caSecret := include "skep.caSecret" . }}
 # helm test: announces two peers over UDP and HTTP, and checks that each is returned to the other.
