@@ -25,7 +25,6 @@ const TABLE: OptionTable<Config> = {
   otherVariables: [],
   programs: 'x',
   common: ['color'],
-  derive: (config) => config,
   validate: () => null,
 }
 

@@ -59,18 +59,12 @@ export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): 
     for (const [key, raw] of readFileLayer(table, inputs.overrides.path, inputs.overrides.text, errors))
       set(key, raw, 'page', `${inputs.overrides.path}: ${optionOf(table, key).flag}`)
   const merged = Object.fromEntries(values) as C
-  const config = table.derive(merged, (key) => sources.get(key) === 'default')
+  const config = table.derive?.(merged, (key) => sources.get(key) === 'default') ?? merged
   if (errors.length === 0) {
     const conflict = table.validate(config)
     if (conflict !== null) errors.push(conflict)
   }
   return errors.length > 0 ? { ok: false, errors } : { ok: true, config, sources }
-}
-
-/** Parses one option value. Returns undefined if it is invalid. */
-export function parseOptionValue<C>(table: OptionTable<C>, key: Key<C>, raw: string): unknown {
-  const read = v.safeParse(optionOf(table, key).type.schema, raw)
-  return read.success ? read.output : undefined
 }
 
 function readFileLayer<C>(

@@ -40,7 +40,7 @@ export type OptionTable<C> = {
   /** The options that `--help` shows; `--help-all` shows the rest. If absent, `--help` shows every option. */
   readonly common?: readonly Key<C>[]
   /** Fills in unset values that depend on other options. */
-  readonly derive: (config: C, isDefault: (key: Key<C>) => boolean) => C
+  readonly derive?: (config: C, isDefault: (key: Key<C>) => boolean) => C
   /** Returns an error message for the first conflict between options, or null if there is none. */
   readonly validate: (config: C) => string | null
 }

@@ -17,9 +17,10 @@ import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 
 const HOST = '127.0.0.1'
-const REQUEST_TIMEOUT_MS = 1500
+/** The shortest keepalive interval gives a request timeout of 1.6 s. */
+const KEEPALIVE_MS = 50
 /** Longer than the request timeout, and than the shortest stall that every front end detects. */
-const FREEZE_MS = 2000
+const FREEZE_MS = 2100
 const WAIT_MS = 60_000
 /** Number of announces per transport. The tracker needs many event loop iterations to read them. */
 const ANNOUNCE_COUNT = 100
@@ -35,7 +36,7 @@ function announceOverHttp1(socket: Socket, n: number): Promise<string> {
 test('a tracker that resumes after a freeze applies no announce or change from its socket buffers', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-freeze-'))
   const cluster = await Replicas.startLocal(folder, 1, {
-    extraFlags: [`--request-timeout=${REQUEST_TIMEOUT_MS}ms`],
+    extraFlags: [`--keepalive=${KEEPALIVE_MS}ms`],
   })
   const replica = cluster.all[0]!
   const { program, udpPort, httpPort } = replica

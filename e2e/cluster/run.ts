@@ -12,7 +12,6 @@ import {
   areAllServing,
   assertNoneExited,
   leaseDurationMs,
-  MISSED_KEEPALIVES,
   Replicas,
 } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
@@ -32,7 +31,7 @@ const RECOVERY_TIMEOUT_MS = 180_000
 
 /**
  * Returns the time after which clients give up on a request. It is libtorrent's 10 s with the default
- * `--keepalive`, and grows with the tracker's default `--request-timeout`.
+ * `--keepalive`, and grows with the tracker's default request timeout.
  */
 const giveUpAfterMs = (keepaliveMs: number): number => 10_000 * Math.max(1, keepaliveMs / 1000)
 
@@ -82,8 +81,8 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
   const leaseMs = leaseDurationMs(options.keepaliveMs)
   const history = new History(TORRENT_COUNT, leaseMs, giveUpAfterMs(options.keepaliveMs))
   const client = new ClusterClient(history, seed)
-  const keepalive = ['--keepalive', `${options.keepaliveMs}ms`, '--missed', String(MISSED_KEEPALIVES)]
-  const replicas = new Replicas(folder, options.hosts, options.onLoopback, [...keepalive])
+  const keepalive = ['--keepalive', `${options.keepaliveMs}ms`]
+  const replicas = new Replicas(folder, options.hosts, options.onLoopback, keepalive)
   const random = new Random(seed)
   const context: FaultContext = {
     replicas,

@@ -571,13 +571,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
   keepalive: fieldWithCrdDefault(
     HEARTBEAT_INTERVAL_SCHEMA,
     '1s',
-    'Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms.',
-  ),
-  missed: fieldWithCrdDefault(
-    integerInRange(2, 100),
-    2,
-    'Number of missed heartbeats after which the leader is considered failed, from 2 to 100. Together ' +
-      'with keepalive, it determines the election timeout.',
+    'Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms. The election timeout is twice this.',
   ),
   memory: fieldWithCrdDefault(
     byteQuantityAtLeast('spec.memory', '16Mi', '512Mi'),

@@ -28,6 +28,8 @@ const MAX_CAUGHT_UP_LAG_ENTRIES = 256
 const MAX_LEADER_REPORT_AGE_MS = 3000
 /** Time added to the heartbeat timeout before a member counts as dead, to allow for delayed reports. */
 const HEARTBEAT_TIMEOUT_MARGIN_MS = 2000
+/** The tracker's election timeout, in keepalive intervals. */
+const MAX_MISSED_KEEPALIVES = 2
 
 /** Result of a planner check: a step to take or, with the step `none`, a reason to wait. */
 export type PlannerDecision = {
@@ -188,7 +190,8 @@ const membersSeenByLeader = (
   spec: SpecWithDefaults,
   { memberID, statusReport }: RaftLeader,
 ): RaftMemberWithHealth[] => {
-  const deadAfterMs = (parseDurationToMs(spec.keepalive) ?? 1000) * spec.missed + HEARTBEAT_TIMEOUT_MARGIN_MS
+  const deadAfterMs =
+    (parseDurationToMs(spec.keepalive) ?? 1000) * MAX_MISSED_KEEPALIVES + HEARTBEAT_TIMEOUT_MARGIN_MS
   return statusReport.members.map((m) => {
     const isLeader = m.id === memberID
     const isReachableFromLeader =

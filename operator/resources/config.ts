@@ -95,7 +95,6 @@ const sharedTrackerOptions = (s: SpecWithDefaults): Record<string, unknown> => (
   'max-voters': 1,
   'prefer-highest': s.preferHighest ? 'on' : 'off',
   keepalive: s.keepalive,
-  missed: s.missed,
   consistency: s.consistency,
   'data-dir': DATA_MOUNT_PATH,
   'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,

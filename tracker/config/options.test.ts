@@ -15,6 +15,7 @@ import { formatBytes, formatMilliseconds, parseBytes, parseMilliseconds } from '
 import { findClosestName } from '@skep/cli/suggest.ts'
 import fc from 'fast-check'
 import * as v from 'valibot'
+import { requestTimeoutMsOf } from '../threads/timeouts.ts'
 import { renderConfigReferenceMarkdown } from './manual.ts'
 import { OPTIONS } from './options.ts'
 import { addConfigFlags, CONFIG_KEYS, OPTION_TABLE, resolveTrackerConfig } from './table.ts'
@@ -74,13 +75,13 @@ test('precedence is flag, then environment variable, then file, then default', (
 })
 
 test('config files may be YAML or JSON, with strings, numbers, lists and booleans', () => {
-  const { memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyListFile } = configFrom({
+  const { memoryBytes, hosts, fullScrape, allowPrivate, keepaliveMs, denyListFile } = configFrom({
     file: yamlFile(
-      'memory: 1GiB\nhost: ["::1", 127.0.0.1]\nfull-scrape: on\nallow-private-ips: on\nrequest-timeout: 2s\ndeny-list:\n',
+      'memory: 1GiB\nhost: ["::1", 127.0.0.1]\nfull-scrape: on\nallow-private-ips: on\nkeepalive: 2s\ndeny-list:\n',
     ),
   })
   assert.deepEqual(
-    [memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyListFile],
+    [memoryBytes, hosts, fullScrape, allowPrivate, keepaliveMs, denyListFile],
     [1024 ** 3, ['::1', '127.0.0.1'], true, 'on', 2000, null],
   )
   const json = configFrom({
@@ -144,19 +145,13 @@ test('option values at the limits are accepted and values beyond them are reject
     ['udp-port', ['0', '65535'], ['65536', '-1', '1.5', 'abc', '0x10', '']],
     ['control-host', ['localhost', '::1', 'r0.skep'], ['', 'a b', '[::1]']],
     ['data-dir', ['/x', 'a b'], ['', 'x'.repeat(4097)]],
-    ['linger', ['0', '1s'], ['1001ms', '5', '-1ms', 'ms']],
     ['snapshot-log-size', ['1MiB', '64GiB'], ['1023KiB', '65GiB']],
-    ['purge-on-stop', ['on', 'no', 'true'], ['maybe', '']],
+    ['full-scrape', ['on', 'no', 'true'], ['maybe', '']],
     ['memory', ['16MiB', '1TiB', '16777216'], ['15MiB', '1025GiB', '512XB', '1e9']],
     ['interval', ['10s', '1d', '90m'], ['9s', '2d', '10500ms', '1800']],
-    ['target-response-rate', ['1'], ['0']],
-    ['numwant-default', ['0', '200'], ['1001']],
-    ['numwant-max', ['50', '1000'], ['0', '1001']],
     ['udp-workers', ['1', '64'], ['0', '65']],
     ['udp-max-response-size', ['512', '1472B'], ['511', '1473']],
-    ['udp-receive-buffer', ['64KiB', '1GiB'], ['63KiB', '2GiB']],
-    ['connection-id-grace', ['0', '1h'], ['61m']],
-    ['request-timeout', ['100ms', '1m'], ['99ms', '61s']],
+    ['keepalive', ['50ms', '1m'], ['49ms', '61s', '500', '-1ms', 'ms']],
     ['interval-min', ['0', '1h'], ['2d']],
     [
       'trusted-proxies',
@@ -187,7 +182,6 @@ test('options that contradict each other, such as two listeners on one TCP port,
     configErrorsOf({ environment: { SKEP_INTERVAL: '2h' } })[0]!,
     /--interval-max \(3600s\) is below/,
   )
-  assert.match(configErrorsOf({ environment: { SKEP_NUMWANT_DEFAULT: '300' } })[0]!, /--numwant-default/)
   assert.match(
     configErrorsOf({ environment: { SKEP_HTTP_PORT: '8169' } })[0]!,
     /--http-port and --control-port are both 8169/,
@@ -225,7 +219,7 @@ test('the output of --print-config parses back to the same configuration', () =>
   const some = {
     flags: new Map<ConfigKey, unknown>([
       ['trustedProxies', '10.0.0.0/8,fd00::/8'],
-      ['requestTimeoutMs', '2500ms'],
+      ['keepaliveMs', '2500ms'],
     ]),
     environment: {
       SKEP_DENY_LIST: "/x: 'y' # z",
@@ -241,7 +235,7 @@ test('the output of --print-config parses back to the same configuration', () =>
   assert.deepEqual(configFrom({ file: yamlFile(text) }), first.config)
   for (const key of CONFIG_KEYS) assert.ok(text.includes(`\n${OPTIONS[key].flag}: `), key)
   assert.match(text, /Source: SKEP_DENY_LIST\./)
-  assert.match(text, /Source: --request-timeout\./)
+  assert.match(text, /Source: --keepalive\./)
 })
 
 test('the default of every option parses back to the same value after it is formatted', () => {
@@ -288,7 +282,7 @@ test('shell completions list every option and are valid in each shell', () => {
     for (const key of CONFIG_KEYS)
       assert.ok(script.includes(`${mark}${OPTIONS[key].flag}`), `${shell} ${key}`)
   }
-  assert.match(completionScriptFor('zsh'), /--request-timeout\[.*from 100ms to 1m; default 3\.5s\]/)
+  assert.match(completionScriptFor('zsh'), /--keepalive\[.*from 50ms to 1m; default 1s\]/)
   for (const shell of ['bash', 'zsh', 'fish']) {
     const { status, stderr, error } = spawnSync(shell, ['-n'], {
       input: completionScriptFor(shell),
@@ -321,8 +315,7 @@ test('multi-replica options are validated, and a single replica needs none of th
   const three = '--initial-members=r0=10.0.0.1:5560,r1=[fd00::1]:5560,r2=r2.example:5560'
   const parsed = configFromFlags(three, '--name', 'r1', '--network-key-file', 'k', '--keepalive', '100ms')
   assert.deepEqual(parsed.initialMembers[1], { name: 'r1', address: '[fd00::1]:5560' })
-  assert.deepEqual([parsed.requestTimeoutMs, advertisedReplicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
-  assert.equal(configFromFlags('--request-timeout', '5s', '--keepalive', '100ms').requestTimeoutMs, 5000)
+  assert.deepEqual([requestTimeoutMsOf(parsed), advertisedReplicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
   const cases: [string[], RegExp][] = [
     [[three], /--initial-members needs --network-key-file, because all replicas share one key/],
     [[three, '--name', 'r9', '--network-key-file', 'k'], /must include this replica \(--name r9\)/],

@@ -11,7 +11,6 @@ import {
   HOST,
   HOST_NAMES,
   listOption,
-  millisecondsOption,
   NAME,
   NETWORKS,
   OPTIONAL_FILE,
@@ -178,28 +177,6 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     default: 3600,
     description: 'Maximum announce interval under heavy load. A silent peer expires after twice this time.',
   },
-  targetResponseRate: {
-    flag: 'target-response-rate',
-    group: 'cluster',
-    type: countOption('responses/s', 1, 100_000_000),
-    default: 100_000,
-    description:
-      'Responses per second above which this replica starts to lengthen the announce interval. Early announces of lonely peers may use 5% of it.',
-  },
-  numwantDefault: {
-    flag: 'numwant-default',
-    group: 'cluster',
-    type: countOption('peers', 0, 1000),
-    default: 50,
-    description: 'Number of peers returned to a client that sends no numwant.',
-  },
-  numwantMax: {
-    flag: 'numwant-max',
-    group: 'cluster',
-    type: countOption('peers', 1, 1000),
-    default: 200,
-    description: 'Maximum number of peers in a response.',
-  },
   allowPrivate: {
     flag: 'allow-private-ips',
     group: 'cluster',
@@ -267,36 +244,6 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     type: byteSizeOption(512, 1472),
     default: 1200,
     description: 'Maximum size of a UDP response. Larger responses hold more peers but may be fragmented.',
-  },
-  udpReceiveBufferBytes: {
-    flag: 'udp-receive-buffer',
-    group: 'udp',
-    type: byteSizeOption(64 * KIB, GIB),
-    default: 16 * MIB,
-    description: 'Receive buffer size to request for each UDP socket. Linux limits it to net.core.rmem_max.',
-  },
-  udpBatchDelayMicroseconds: {
-    flag: 'udp-batch-delay',
-    group: 'udp',
-    type: countOption('microseconds', 0, 5000),
-    default: 200,
-    description:
-      'How long a worker with spare CPU time waits to collect a steady stream of requests into one batch. 0 disables the delay.',
-  },
-  connectionIdGraceSeconds: {
-    flag: 'connection-id-grace',
-    group: 'udp',
-    type: secondsOption(0, 3600),
-    default: 120,
-    description: 'How long a connection ID stays valid beyond the lifetime in BEP 15, in steps of 2m.',
-  },
-  requestTimeoutMs: {
-    flag: 'request-timeout',
-    group: 'udp',
-    type: millisecondsOption(100, 60_000),
-    default: 3500,
-    description:
-      'How long a request waits for its change to commit, or for a leader. A request that waited longer in a buffer is dropped. Unless set, it is --keepalive times --missed, plus 1.5s.',
   },
   intervalMinSeconds: {
     flag: 'interval-min',

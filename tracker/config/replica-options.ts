@@ -29,7 +29,6 @@ export const REPLICA_OPTIONS: OptionDefinitions<
   | 'peersFile'
   | 'shard'
   | 'shardJoin'
-  | 'hotTorrentRate'
   | 'replicaPort'
   | 'replicaHost'
   | 'replicaAddress'
@@ -38,20 +37,16 @@ export const REPLICA_OPTIONS: OptionDefinitions<
   | 'raiseClusterVersionAfterMs'
   | 'preferHighest'
   | 'keepaliveMs'
-  | 'maxMissedKeepalives'
   | 'consistency'
   | 'allowFaults'
   | 'dataDir'
   | 'networkKeyFile'
   | 'fsync'
-  | 'lingerMs'
   | 'snapshotLogBytes'
-  | 'purgeOnStop'
   | 'restoreFrom'
   | 'backupDir'
   | 'backupIntervalMs'
   | 'maxBackupFiles'
-  | 'backupMaxAgeMs'
   | 'backupCredentials'
 > = {
   initialMembers: {
@@ -92,14 +87,6 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     type: HOST_PORTS,
     default: [],
     description: 'With --shard: replicas of shard 0, which must have the same network key.',
-  },
-  hotTorrentRate: {
-    flag: 'hot-torrent-rate',
-    group: 'replicas',
-    type: countOption('requests', 1, 10_000_000),
-    default: 20_000,
-    description:
-      'With several shards: announces per second for one torrent at which its shard should get a read replica. Only shard 0 uses it.',
   },
   replicaPort: {
     flag: 'replica-port',
@@ -160,15 +147,8 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     group: 'replicas',
     type: millisecondsOption(50, 60_000),
     default: 1000,
-    description: 'Raft heartbeat interval. Use the same value on all replicas.',
-  },
-  maxMissedKeepalives: {
-    flag: 'missed',
-    group: 'replicas',
-    type: countOption('heartbeats', 2, 100),
-    default: 2,
     description:
-      'Number of missed heartbeats that start an election. The election timeout is --keepalive times this number.',
+      'Raft heartbeat interval. Two missed heartbeats start an election. Use the same value on all replicas.',
   },
   consistency: {
     flag: 'consistency',
@@ -211,27 +191,12 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     description:
       'When to flush the log to disk: always flushes before each response, and interval a few times per second, so a crash can lose changes.',
   },
-  lingerMs: {
-    flag: 'linger',
-    group: 'storage',
-    type: millisecondsOption(0, 1000),
-    default: 2,
-    description:
-      'Minimum time to collect changes into one log write. Grows up to fourfold when writes are slow.',
-  },
   snapshotLogBytes: {
     flag: 'snapshot-log-size',
     group: 'storage',
     type: byteSizeOption(MIB, 64 * GIB),
     default: 64 * MIB,
     description: 'Log size at which a snapshot is taken and the log is compacted.',
-  },
-  purgeOnStop: {
-    flag: 'purge-on-stop',
-    group: 'storage',
-    type: SWITCH,
-    default: false,
-    description: 'On a clean shutdown, leave the cluster and delete the log and snapshots.',
   },
   restoreFrom: {
     flag: 'restore-from',
@@ -261,14 +226,6 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     type: countOption('files', 1, 10_000),
     default: 12,
     description: "Number of this replica's backups to keep.",
-  },
-  backupMaxAgeMs: {
-    flag: 'backup-max-age',
-    group: 'storage',
-    type: millisecondsOrNever(10_000, 3650 * DAY_MS),
-    default: Number.POSITIVE_INFINITY,
-    description:
-      'Age at which backups are deleted, regardless of --backup-keep. The newest backup is always kept.',
   },
   backupCredentials: {
     flag: 'backup-credentials',

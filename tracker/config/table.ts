@@ -9,9 +9,6 @@ import { HELP_GROUPS, OPTIONS } from './options.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
 import { optionConflictError } from './validation.ts'
 
-/** Allowance for an election in the default `--request-timeout`, so that requests survive a failover. */
-const EXTRA_TIMEOUT_FOR_ELECTION_MS = 1500
-
 export const OPTION_TABLE: OptionTable<TrackerConfig> = {
   options: OPTIONS,
   groups: HELP_GROUPS,
@@ -37,13 +34,8 @@ export const OPTION_TABLE: OptionTable<TrackerConfig> = {
     'tlsCertFile',
     'tlsKeyFile',
   ],
-  derive: (config, isDefault) =>
-    isDefault('requestTimeoutMs') ? { ...config, requestTimeoutMs: defaultRequestTimeoutMs(config) } : config,
   validate: optionConflictError,
 }
-
-const defaultRequestTimeoutMs = ({ keepaliveMs, maxMissedKeepalives }: TrackerConfig): number =>
-  Math.min(60_000, keepaliveMs * maxMissedKeepalives + EXTRA_TIMEOUT_FOR_ELECTION_MS)
 
 export const CONFIG_KEYS: readonly ConfigKey[] = optionKeys(OPTION_TABLE)
 

@@ -26,33 +26,25 @@ export type TrackerConfig = {
   readonly peersFile: string | null
   readonly shard: number
   readonly shardJoin: readonly string[]
-  readonly hotTorrentRate: number
   readonly learner: boolean
   readonly maxVoters: number
   readonly preferHighest: boolean
   readonly keepaliveMs: number
-  readonly maxMissedKeepalives: number
   readonly consistency: 'committed' | 'relaxed'
   readonly allowFaults: boolean
   readonly dataDir: string
   readonly networkKeyFile: string | null
   readonly fsync: 'always' | 'interval'
-  readonly lingerMs: number
   readonly snapshotLogBytes: number
-  readonly purgeOnStop: boolean
   readonly restoreFrom: string | null
   readonly backupDir: string | null
   readonly backupIntervalMs: number
   readonly maxBackupFiles: number
-  readonly backupMaxAgeMs: number
   readonly backupCredentials: boolean
   readonly memoryBytes: number
   readonly peerDetails: boolean
   readonly intervalSeconds: number
   readonly intervalMaxSeconds: number
-  readonly targetResponseRate: number
-  readonly numwantDefault: number
-  readonly numwantMax: number
   readonly allowPrivate: 'auto' | 'on' | 'off'
   readonly publish: 'anyone' | 'token' | 'nobody'
   readonly passkeys: 'off' | 'optional' | 'required'
@@ -62,10 +54,6 @@ export type TrackerConfig = {
   readonly floodThreshold: number
   readonly udpWorkerCount: number
   readonly udpMaxResponseBytes: number
-  readonly udpReceiveBufferBytes: number
-  readonly udpBatchDelayMicroseconds: number
-  readonly connectionIdGraceSeconds: number
-  readonly requestTimeoutMs: number
   readonly raiseClusterVersionAfterMs: number
   readonly intervalMinSeconds: number
   readonly trustedProxies: readonly string[]

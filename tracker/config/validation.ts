@@ -12,9 +12,7 @@ export function optionConflictError(config: TrackerConfig): string | null {
 function valueConflictError(config: TrackerConfig): string | null {
   if (config.intervalMaxSeconds < config.intervalSeconds)
     return `--interval-max (${config.intervalMaxSeconds}s) is below --interval (${config.intervalSeconds}s)`
-  if (config.numwantDefault > config.numwantMax)
-    return `--numwant-default (${config.numwantDefault}) is above --numwant-max (${config.numwantMax})`
-  for (const key of ['backupIntervalMs', 'maxBackupFiles', 'backupMaxAgeMs', 'backupCredentials'] as const)
+  for (const key of ['backupIntervalMs', 'maxBackupFiles', 'backupCredentials'] as const)
     if (config.backupDir === null && config[key] !== OPTIONS[key].default)
       return `--${OPTIONS[key].flag} needs --backup-dir FOLDER, which enables periodic backups`
   return null

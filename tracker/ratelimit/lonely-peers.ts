@@ -11,7 +11,7 @@ import * as change from '../swarm/table/change.ts'
 const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, HAS_PASSKEY_FLAG, IPV6_FLAG, STARTED_EVENT_FLAG } =
   change
 
-/** The share of `--target-response-rate` that early announces of lonely peers may use. */
+/** The share of a replica's target response rate that early announces of lonely peers may use. */
 export const SHORT_INTERVAL_LOAD_FRACTION = 0.05
 const FIRST_INTERVAL_SECONDS = 15
 /** With jitter and the time to connect, two peers still meet within two minutes. */

@@ -76,8 +76,6 @@ class TestNode {
         machine: ledger,
         feed: this.clients,
         keepaliveMs: 1000,
-        maxMissedKeepalives: 2,
-        lingerMs: 2,
         requestTimeoutMs: 3500,
         allowUnsyncedWrites: false,
         snapshotThresholdLogBytes: 64 * 1024 * 1024,

@@ -37,13 +37,6 @@ export type MemberOptions<T> = {
   readonly transport: MemberTransport
   readonly snapshotTransport: SnapshotTransport | null
   readonly keepaliveMs: number
-  /**
-   * Number of missed keepalives after which the leader is considered dead. The election timeout is this
-   * number times `keepaliveMs`.
-   */
-  readonly maxMissedKeepalives: number
-  /** Minimum time for which changes accumulate before they are sent or proposed as a batch. */
-  readonly lingerMs: number
   /** Maximum time that a change waits to be committed. Its outcome is then reported as unknown. */
   readonly requestTimeoutMs: number
   readonly allowUnsyncedWrites: boolean

@@ -2,6 +2,7 @@
 // member owns: the time, the Raft status and the joint configuration. member.ts runs them.
 
 import type { ConfState, Entry, Status } from '@skep/raft'
+import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { BatchForwarder } from './batches/forward.ts'
 import { LeaderBatcher } from './batches/leader.ts'
 import { Linger } from './batches/linger.ts'
@@ -20,7 +21,7 @@ import { LeadershipTransfers } from './planned-transfers.ts'
 import { Replica } from './ready-loop/replica.ts'
 import { VERDICT_BATCH_REJECTED } from './transport/frames/frame-body.ts'
 
-/** Ticks per keepalive interval. The election timeout in ticks is `maxMissedKeepalives` times this. */
+/** Ticks per keepalive interval. The election timeout in ticks is `MAX_MISSED_KEEPALIVES` times this. */
 export const TICKS_PER_KEEPALIVE = 10
 /**
  * Raft ticks between heartbeats. Renewing a follower's lease takes up to three heartbeats, which must fit
@@ -76,9 +77,9 @@ export function createMemberComponents<T>(
   const { id: memberId, feed, transport, group, keepaliveMs } = options
   const { events, isMemberVersionTooOld } = hooks
   const leaderPriorityOf = options.leaderPriorityOf ?? ((member: number) => member)
-  const linger = new Linger(options.lingerMs)
+  const linger = new Linger()
   const tickMs = keepaliveMs / TICKS_PER_KEEPALIVE
-  const electionTicks = TICKS_PER_KEEPALIVE * options.maxMissedKeepalives
+  const electionTicks = TICKS_PER_KEEPALIVE * MAX_MISSED_KEEPALIVES
   const leaseTracker = new ReadLeaseTracker(memberId, leaseDurationMs(electionTicks, tickMs), (to) =>
     transport.sendKeepalive(group, to),
   )

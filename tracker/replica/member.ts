@@ -5,6 +5,7 @@
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
+import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { unpackBatchNumber, unpackRejectionEpoch } from './batches/batches.ts'
 import type { BatchForwarder } from './batches/forward.ts'
 import type { LeaderBatcher } from './batches/leader.ts'
@@ -260,8 +261,10 @@ export class Member<T> {
    * an old timestamp of this member. A batch in it may have timed out since. Its sender resends it.
    */
   private wasDelayedInTransit({ echoedLocalTimeMs }: Frame): boolean {
-    const { keepaliveMs, maxMissedKeepalives, requestTimeoutMs } = this.options
-    return this.nowMs - echoedLocalTimeMs > Math.max(keepaliveMs * maxMissedKeepalives, requestTimeoutMs / 2)
+    const { keepaliveMs, requestTimeoutMs } = this.options
+    return (
+      this.nowMs - echoedLocalTimeMs > Math.max(keepaliveMs * MAX_MISSED_KEEPALIVES, requestTimeoutMs / 2)
+    )
   }
 
   /** Passes a received Raft message to the core. Returns false if it was ignored or handled elsewhere. */

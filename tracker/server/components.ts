@@ -8,16 +8,15 @@ import { formatBytes } from '@skep/cli/options/values.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation.ts'
-import { createEventFd, type UdpWorkers } from '../frontend/udp/start.ts'
+import { createEventFd, SOCKET_BUFFER_BYTES, type UdpWorkers } from '../frontend/udp/start.ts'
 import { parseMemberAddress } from '../replica/directory/directory.ts'
 import type { ClusterOptions } from '../replica/thread/common/messages.ts'
 import { allocateForwardQueues } from '../shard/forward/queue.ts'
 import { ShardChannels } from '../shard/transport/channels.ts'
-import { CONNECTION_ID_WINDOW_MS } from '../swarm/credentials/connection-id.ts'
-import type { Settings } from '../swarm/table/settings.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { allocateFrontEndRings, type FrontEndRingBuffers } from '../threads/producer.ts'
 import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
+import { requestTimeoutMsOf } from '../threads/timeouts.ts'
 
 /**
  * Maximum number of peer changes that a UDP worker or the HTTP server may have waiting for a Raft commit.
@@ -47,9 +46,6 @@ export async function allocateSharedMemory(config: TrackerConfig) {
   const buffer = allocateSharedStateBuffer()
   const control = new SharedReplicaState(buffer)
   control.setAnnounceIntervalSeconds(config.intervalSeconds)
-  control.setConnectionIdGraceWindows(
-    Math.ceil((config.connectionIdGraceSeconds * 1000) / CONNECTION_ID_WINDOW_MS),
-  )
   const workers: FrontEndRingBuffers[] = []
   while (workers.length < config.udpWorkerCount)
     workers.push(
@@ -100,10 +96,8 @@ export const udpOptionsOf = (
   port: config.udpPort,
   proxied: udpEndpointForProxiesOf(config, sources),
   limits: {
-    requestTimeoutMs: config.requestTimeoutMs,
+    requestTimeoutMs: requestTimeoutMsOf(config),
     maxResponseBytes: config.udpMaxResponseBytes,
-    receiveBufferBytes: config.udpReceiveBufferBytes,
-    pollDelayMicroseconds: config.udpBatchDelayMicroseconds,
     floodChangesPerSecond: config.floodThreshold / ringBuffersByWorker.length,
   },
 })
@@ -127,7 +121,7 @@ export const udpWarnings = (
   config: TrackerConfig,
   udp: Pick<UdpWorkers, 'receiveBufferBytes'> & { readonly ports: { readonly proxiedUdp: number } },
 ): string[] => [
-  ...receiveBufferWarnings(config, udp.receiveBufferBytes),
+  ...receiveBufferWarnings(udp.receiveBufferBytes),
   ...proxiedUdpPortWarnings(config, udp.ports.proxiedUdp),
 ]
 
@@ -201,17 +195,16 @@ export async function runAbortableDuringStartup<T>(
 }
 
 export const httpLimitsOf = (config: TrackerConfig) => ({
+  requestTimeoutMs: requestTimeoutMsOf(config),
   maxAwaitingLeader: MAX_HTTP_WAITING_FOR_LEADER,
   maxConnections: config.maxHttpConnections,
   minIntervalSeconds: config.intervalMinSeconds,
 })
 
-/** Returns the initial cluster settings, which the options supply at bootstrap. */
-export const bootstrapSettingsOf = (config: TrackerConfig): Settings => ({
+/** Returns the cluster settings that the options supply at bootstrap. */
+export const bootstrapSettingsOf = (config: TrackerConfig) => ({
   intervalSeconds: config.intervalSeconds,
   intervalMaxSeconds: config.intervalMaxSeconds,
-  numwantDefault: config.numwantDefault,
-  numwantMax: config.numwantMax,
   allowPrivate: config.allowPrivate,
   publish: config.publish,
   passkeys: config.passkeys,
@@ -229,7 +222,7 @@ export function clusterSettingWarnings(
   const warnings: string[] = []
   const active = store.settings
   const wanted = bootstrapSettingsOf(config)
-  for (const key of Object.keys(wanted) as (keyof Settings)[])
+  for (const key of Object.keys(wanted) as (keyof typeof wanted)[])
     if (sources.get(key) !== 'default' && wanted[key] !== active[key] && active.intervalSeconds > 0)
       warnings.push(
         `--${OPTIONS[key].flag} is ${wanted[key]}, but the cluster setting ${active[key]} takes precedence; change it with skep ctl settings set`,
@@ -243,11 +236,11 @@ export function clusterSettingWarnings(
   return warnings
 }
 
-function receiveBufferWarnings(config: TrackerConfig, granted: readonly number[]): string[] {
+function receiveBufferWarnings(granted: readonly number[]): string[] {
   const smallest = Math.min(...granted)
-  if (smallest >= config.udpReceiveBufferBytes) return []
+  if (smallest >= SOCKET_BUFFER_BYTES) return []
   return [
-    `the UDP receive buffer is ${formatBytes(smallest)} instead of the requested ${formatBytes(config.udpReceiveBufferBytes)}, ` +
-      `so datagrams may be dropped during bursts. Raise it with: sysctl -w net.core.rmem_max=${config.udpReceiveBufferBytes}`,
+    `the UDP receive buffer is ${formatBytes(smallest)} instead of the requested ${formatBytes(SOCKET_BUFFER_BYTES)}, ` +
+      `so datagrams may be dropped during bursts. Raise it with: sysctl -w net.core.rmem_max=${SOCKET_BUFFER_BYTES}`,
   ]
 }

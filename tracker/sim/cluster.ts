@@ -17,6 +17,7 @@ import { allocateTableBuffers } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
 import { allocateFrontEndRings } from '../threads/producer.ts'
 import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
+import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { bootstrapRecordForVersion, randomBootstrapRecord, SIMULATED_TABLE_LIMITS } from './bootstrap.ts'
 import { diskWithInjectedBug } from './canaries.ts'
 import { InvariantCheckers } from './checkers.ts'
@@ -24,13 +25,7 @@ import { Connections } from './connections.ts'
 import { simulatedLogDisk } from './env/disk.ts'
 import { DISK_FAULT_NAMES, Trace } from './env/trace.ts'
 import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
-import {
-  addressOfNode,
-  type Frame,
-  KEEPALIVE_INTERVAL_MS,
-  MAX_MISSED_KEEPALIVES,
-  type SimulatedMemberProcess,
-} from './host.ts'
+import { addressOfNode, type Frame, KEEPALIVE_INTERVAL_MS, type SimulatedMemberProcess } from './host.ts'
 import type { ClusterOptions, SimulatedNode } from './node.ts'
 import { SimulatedPasskey } from './passkeys.ts'
 import { SimulatedBackupRestores } from './restores.ts'

@@ -3,7 +3,8 @@
 // (docs/decisions/0032-shedding-and-deadlines.md).
 
 import { MIN_STALL_MS } from '../threads/stall-detector.ts'
-import { KEEPALIVE_INTERVAL_MS, MAX_MISSED_KEEPALIVES, REQUEST_TIMEOUT_MS } from './host.ts'
+import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
+import { KEEPALIVE_INTERVAL_MS, REQUEST_TIMEOUT_MS } from './host.ts'
 
 /** The leader ignores a batch that was in transit for longer than an election timeout. */
 const MAX_TRANSIT_MS = KEEPALIVE_INTERVAL_MS * MAX_MISSED_KEEPALIVES

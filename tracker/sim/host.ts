@@ -14,11 +14,9 @@ import type { EventKind } from './env/trace.ts'
 import type { SimulatedPasskey } from './passkeys.ts'
 import type { SimulatedBackupRestores } from './restores.ts'
 
-/** The default `--request-timeout`. */
+/** The default request timeout. */
 export const REQUEST_TIMEOUT_MS = 3500
 export const KEEPALIVE_INTERVAL_MS = 1000
-/** Number of missed keepalives after which the leader is considered dead. */
-export const MAX_MISSED_KEEPALIVES = 2
 
 /** Canaries: bugs that can be injected to verify that the simulator detects them. */
 export const INJECTED_BUG_DESCRIPTIONS = {

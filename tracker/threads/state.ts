@@ -13,7 +13,6 @@ export const STOPPING = 3
 /** Index of the shared 32-bit word that holds the replica state, such as SERVING. */
 const STATE_WORD_INDEX = 0
 const ANNOUNCE_INTERVAL_WORD_INDEX = 1
-const CONNECTION_ID_GRACE_WORD_INDEX = 2
 const DISK_FULL_WORD_INDEX = 3
 const REPLICA_SLEEPING_WORD_INDEX = 16
 const LEASE_EXPIRY_WORD_INDEX = 8 // The lease expiry is a float64 that occupies words 8 and 9.
@@ -152,15 +151,6 @@ export class SharedReplicaState {
   /** Number of seconds in which the budget of short intervals was used up. */
   get budgetExhaustedSeconds(): number {
     return Atomics.load(this.int32View, BUDGET_EXHAUSTED_SECONDS_WORD_INDEX)
-  }
-
-  /** Sets how many additional two-minute windows old connection IDs stay valid for (main thread only). */
-  setConnectionIdGraceWindows(windows: number): void {
-    Atomics.store(this.int32View, CONNECTION_ID_GRACE_WORD_INDEX, windows)
-  }
-
-  get connectionIdGraceWindows(): number {
-    return Atomics.load(this.int32View, CONNECTION_ID_GRACE_WORD_INDEX)
   }
 
   /**

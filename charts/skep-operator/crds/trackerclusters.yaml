@@ -519,7 +519,8 @@ spec:
                     - relaxed
                   default: committed
                 keepalive:
-                  description: Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms. Defaults to 1s.
+                  description: Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms. The election timeout is
+                    twice this. Defaults to 1s.
                   type: string
                   pattern: ^([0-9]+(ms|s|m))+$
                   maxLength: 16
@@ -527,14 +528,6 @@ spec:
                     - rule: duration(self) >= duration('50ms') && duration(self) <= duration('1m')
                       message: spec.keepalive must be a duration from 50ms to 1m
                   default: 1s
-                missed:
-                  description: Number of missed heartbeats after which the leader is considered failed, from 2 to 100. Together
-                    with keepalive, it determines the election timeout. Defaults to 2.
-                  type: integer
-                  minimum: 2
-                  maximum: 100
-                  format: int32
-                  default: 2
                 memory:
                   description: Memory for each replica's swarm table, as a quantity such as 512Mi. Immutable after the cluster
                     has bootstrapped. Defaults to 512Mi.
@@ -576,10 +569,10 @@ spec:
                     - rule: "!self.exists(name, name in ['name', 'id', 'host', 'udp-port', 'http-port', 'health-port',
                         'control-host', 'control-port', 'initial-members', 'join', 'peers-file', 'shard',
                         'shard-join', 'replica-port', 'replica-host', 'replica-address', 'learner',
-                        'max-voters', 'prefer-highest', 'keepalive', 'missed', 'consistency', 'data-dir',
-                        'network-key-file', 'purge-on-stop', 'memory', 'allow-private-ips', 'passkeys',
-                        'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts', 'allow-list', 'deny-list',
-                        'trusted-proxies', 'config'])"
+                        'max-voters', 'prefer-highest', 'keepalive', 'consistency', 'data-dir',
+                        'network-key-file', 'memory', 'allow-private-ips', 'passkeys', 'deny-networks', 'tls',
+                        'tls-cert', 'tls-key', 'hsts', 'allow-list', 'deny-list', 'trusted-proxies',
+                        'config'])"
                       message: spec.options contains an option that the operator manages; most such options have their own spec
                         field
                 purgeOnDelete:
@@ -854,7 +847,6 @@ spec:
                   group: 239.192.69.69:5556
                 consistency: committed
                 keepalive: 1s
-                missed: 2
                 memory: 512Mi
                 allowPrivate: auto
                 preferHighest: false

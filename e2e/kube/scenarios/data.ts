@@ -160,7 +160,6 @@ const INVALID_SPECS: readonly { name: string; field: RegExp; spec: object }[] = 
   { name: 'replicas as text', field: /spec\.replicas/, spec: { replicas: 'three' } },
   { name: 'even voters', field: /spec(\.maxVoters)?.*(odd|maxVoters)/, spec: { maxVoters: 4 } },
   { name: 'unknown consistency', field: /spec\.consistency/, spec: { consistency: 'sometimes' } },
-  { name: 'election timeout of one heartbeat', field: /spec\.missed/, spec: { missed: 1 } },
   {
     name: 'unknown service type',
     field: /spec\.services\.udp\.type/,

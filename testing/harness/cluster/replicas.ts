@@ -403,7 +403,7 @@ const mountTmpfs = (folder: string): boolean =>
  * Election timeout in heartbeats. `TICKS_PER_KEEPALIVE` is the number of ticks per heartbeat. See
  * docs/reference/configuration.md.
  */
-export const MISSED_KEEPALIVES = 2
+const MISSED_KEEPALIVES = 2
 const TICKS_PER_KEEPALIVE = 10
 /**
  * Returns the lease in milliseconds: 0.9 * (election ticks - 1) ticks. This is how long a replica may serve

@@ -1,10 +1,9 @@
-// Implements `skep ctl settings`, which shows and changes the replicated cluster settings. `name=value`
-// arguments use the names and limits of the options that set the initial values.
+// Implements `skep ctl settings`, which shows and changes the replicated cluster settings.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { parseChoice } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
-import { parseOptionValue } from '@skep/cli/options/layers.ts'
+import { countOption } from '@skep/cli/options/values.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import {
@@ -12,9 +11,10 @@ import {
   PasskeyMode,
   SettingsSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import * as v from 'valibot'
 import { settingToProtoValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
-import { OPTION_TABLE } from '../../config/table.ts'
+import { SETTING_LIMITS } from '../../swarm/table/settings.ts'
 import { formatSettingsTable, protoJson } from './common/format.ts'
 import { fetchAllClientKeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
@@ -80,10 +80,14 @@ function parseSettings(args: readonly string[]): MessageInitShape<typeof ChangeS
       throw new UsageError(
         `unknown setting ${name}${formatSuggestion(name, SETTING_NAMES)}; the settings are ${SETTING_NAMES.join(', ')}`,
       )
-    if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)
-    const value = parseOptionValue(OPTION_TABLE, key, arg.slice(equals + 1))
-    if (value === undefined) throw new UsageError(`${arg}: ${name} must be ${OPTIONS[key].type.limits}`)
-    change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingToProtoValue(key, value)
+    const { limits, schema } =
+      key === 'numwantDefault' || key === 'numwantMax'
+        ? countOption('peers', ...SETTING_LIMITS[key]!)
+        : OPTIONS[key].type
+    if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${limits}`)
+    const { success, output } = v.safeParse(schema, arg.slice(equals + 1))
+    if (!success) throw new UsageError(`${arg}: ${name} must be ${limits}`)
+    change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingToProtoValue(key, output)
   }
   return change
 }

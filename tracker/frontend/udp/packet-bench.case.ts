@@ -86,7 +86,7 @@ export function createPacketFixture(
     requestTimeoutMs,
     admission,
   })
-  packetHandler.beginBatch(0, 1800, 0, false)
+  packetHandler.beginBatch(0, 1800, false)
   const boxes = { 4: new Inbox(4, 1), 6: new Inbox(6, 1) }
   const outs = { 4: new Outbox(4, 1, maxResponseBytes), 6: new Outbox(6, 1, maxResponseBytes) }
   let resolved = changeRing.tail
@@ -125,7 +125,7 @@ export function createPacketFixture(
       return pendingCommits.slotsInUse
     },
     beginBatch(nowMs, intervalSeconds, storeFull = false) {
-      packetHandler.beginBatch(nowMs, intervalSeconds, 0, storeFull)
+      packetHandler.beginBatch(nowMs, intervalSeconds, storeFull)
     },
   }
 }

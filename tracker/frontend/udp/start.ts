@@ -27,15 +27,17 @@ const PACKET_LOSS_CHECK_MS = 1000
 
 export { UdpOpenError } from './socket/socket.ts'
 
+/** The receive and send buffer size to request for each socket. */
+export const SOCKET_BUFFER_BYTES = 16 << 20
+
 const DEFAULT_WORKER_LIMITS: WorkerLimits = {
   requestTimeoutMs: 3500,
   maxAwaitingLeader: 4096,
   maxResponseBytes: 1200,
   maxBatchSize: 128,
-  receiveBufferBytes: 16 << 20,
-  sendBufferBytes: 16 << 20,
+  receiveBufferBytes: SOCKET_BUFFER_BYTES,
+  sendBufferBytes: SOCKET_BUFFER_BYTES,
   schedulerSliceNanoseconds: 10_000_000,
-  pollDelayMicroseconds: 200,
   floodChangesPerSecond: 0,
 }
 

@@ -162,12 +162,7 @@ export class WorkerLoop {
     )
       this.reloadSettingsAndCounters(now)
     this.hadLeaseInLastIteration = serving
-    packetHandler.beginBatch(
-      now,
-      replicaStatus.intervalSeconds,
-      replicaStatus.connectionIdGraceWindows,
-      replicaStatus.diskFull,
-    )
+    packetHandler.beginBatch(now, replicaStatus.intervalSeconds, replicaStatus.diskFull)
     let busy = false
     this.datagramsInLastIteration = 0
     this.shouldYieldToReplicaThread = false

@@ -22,8 +22,6 @@ export type WorkerLimits = {
    * first. 0 keeps the system default.
    */
   readonly schedulerSliceNanoseconds: number
-  /** Delay for coalescing wake-ups under a steady stream of requests, in microseconds (poll-delay.ts). */
-  readonly pollDelayMicroseconds: number
   /**
    * Swarm-changing announces per second above which the busiest senders are rate-limited. 0 disables that.
    */

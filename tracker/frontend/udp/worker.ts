@@ -34,6 +34,8 @@ const YIELD_TO_REPLICA_MICROSECONDS = 50
  * Sleep between iterations during shutdown, while the last announces wait for their commit, in milliseconds.
  */
 const SHUTDOWN_POLL_MS = 5
+/** How long to collect a steady stream of requests into one batch (poll-delay.ts). */
+const POLL_DELAY_MICROSECONDS = 200
 
 function createWorkerLoop(
   config: UdpWorkerConfig,
@@ -138,7 +140,7 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
   const poller = new Poller(all, config.changeRingBuffers.wakeupEventFd)
   const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
   const counts = counterArrayOver(config.counters)
-  const coalescer = new WakeupCoalescer(config.limits.pollDelayMicroseconds)
+  const coalescer = new WakeupCoalescer(POLL_DELAY_MICROSECONDS)
   const loop = createWorkerLoop(config, sockets, proxied, outcomes, coalescer)
   const isStopping = createShutdownCheck(config)
   reportReady(sockets, proxied)

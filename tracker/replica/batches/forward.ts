@@ -1,5 +1,5 @@
 // Creates this member's batches, forwards them to the leader, resends them and resolves them. A leader's own
-// batches are tracked here too. Each is reported as applied, rejected, or unknown after `--request-timeout`.
+// batches are tracked here too. Each is reported as applied, rejected, or unknown after the request timeout.
 // An unknown batch is still resent until it is resolved, because later batches can only be applied after it.
 // It is resent without its changes, which could undo what their clients have since announced elsewhere.
 

@@ -10,7 +10,7 @@ const lingerAfterCycles = (linger: Linger, cycles: number, ms: number): number =
 }
 
 test('the linger time is three times the average write duration, clamped to 1 to 4 times the minimum', () => {
-  const linger = new Linger(2)
+  const linger = new Linger()
   assert.equal(linger.lingerMs, 2)
   assert.equal(lingerAfterCycles(linger, 100, 0.3), 2)
   assert.ok(Math.abs(lingerAfterCycles(linger, 100, 1.5) - 4.5) < 0.01)
@@ -19,11 +19,7 @@ test('the linger time is three times the average write duration, clamped to 1 to
 })
 
 test('a single slow write does not increase the time for which changes accumulate', () => {
-  const linger = new Linger(2)
+  const linger = new Linger()
   lingerAfterCycles(linger, 50, 0.2)
   assert.equal(lingerAfterCycles(linger, 1, 3), 2)
-})
-
-test('with a minimum linger time of 0, batches never wait for more changes', () => {
-  assert.equal(lingerAfterCycles(new Linger(0), 50, 10), 0)
 })

@@ -8,26 +8,19 @@ const LINGER_TO_LOG_WRITE_TIME_RATIO = 3
  * Weight of the latest sample in the exponential moving average of the time to propose and write an entry.
  */
 const MOVING_AVERAGE_WEIGHT = 1 / 8
-/** Maximum time for which changes accumulate before a batch is sent, as a multiple of `--linger`. */
-const MAX_TO_MIN_LINGER_RATIO = 4
+const MIN_LINGER_MS = 2
+const MAX_LINGER_MS = 8
 
 export class Linger {
-  private readonly minLingerMs: number
   private averageProposeAndWriteMs = 0
-  lingerMs: number
-
-  /** `minMs` is the value of `--linger`: the minimum time for which changes accumulate. */
-  constructor(minMs: number) {
-    this.minLingerMs = minMs
-    this.lingerMs = minMs
-  }
+  lingerMs = MIN_LINGER_MS
 
   /** Records how long a loop iteration took until its disk write ended, and adapts the linger time. */
   recordProposeAndWriteTime(ms: number): void {
     this.averageProposeAndWriteMs += (ms - this.averageProposeAndWriteMs) * MOVING_AVERAGE_WEIGHT
     this.lingerMs = Math.min(
-      Math.max(LINGER_TO_LOG_WRITE_TIME_RATIO * this.averageProposeAndWriteMs, this.minLingerMs),
-      MAX_TO_MIN_LINGER_RATIO * this.minLingerMs,
+      Math.max(LINGER_TO_LOG_WRITE_TIME_RATIO * this.averageProposeAndWriteMs, MIN_LINGER_MS),
+      MAX_LINGER_MS,
     )
   }
 }

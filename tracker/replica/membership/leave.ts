@@ -1,4 +1,4 @@
-// Removes this member from its cluster before its data is deleted (`--purge-on-stop`). Leadership is
+// Removes this member from its cluster before its data is deleted (`ctl stop --purge`). Leadership is
 // transferred away first, then the leader removes the member. If the cluster could not continue without it,
 // leaving fails with a reason and the data is kept.
 

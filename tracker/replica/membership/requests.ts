@@ -241,7 +241,7 @@ const decideRemove = (v: ClusterView, id: number): MembershipStep => {
   const { voters } = v.confState
   if (v.directory.members.length === 1)
     return rejectStep(
-      `cannot remove ${name}, the only member: to delete the cluster, stop it with --purge-on-stop (or skep ctl stop --purge)`,
+      `cannot remove ${name}, the only member: to delete the cluster, stop it with skep ctl stop --purge`,
     )
   if (isLearner(v, id)) return confChangeStep(v, voters, [], [id], `${name} is removed`)
   const left = voters.filter((o) => o !== id)

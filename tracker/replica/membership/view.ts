@@ -29,7 +29,7 @@ export type ClusterView = {
   readonly msSinceContact: ReadonlyMap<number, number>
   /**
    * A member that is silent for longer is considered dead. Equals the keepalive interval times
-   * `maxMissedKeepalives`.
+   * `MAX_MISSED_KEEPALIVES`.
    */
   readonly deadAfterSilenceMs: number
   /**

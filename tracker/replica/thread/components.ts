@@ -44,7 +44,6 @@ import { buildClusterView } from './view.ts'
 
 /** Default keepalive interval, which a standalone replica uses. */
 const DEFAULT_KEEPALIVE_MS = 1000
-const DEFAULT_MAX_MISSED_KEEPALIVES = 2
 export const DEFAULT_COMMIT_TIMEOUT_MS = 3500
 const MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS = 600_000
 
@@ -83,7 +82,6 @@ export type ReplicaComponents = ReplicaStartupResources & {
   readonly mainLoopCallbacks: MainLoopCallbacks
   readonly incarnation: number
   readonly keepaliveMs: number
-  readonly maxMissedKeepalives: number
   readonly sharedReplicaState: SharedReplicaState
   readonly swarmTable: Store
   readonly swarmStateMachine: SwarmMachine
@@ -141,13 +139,11 @@ export async function createComponents(
   const statusReports = createMemberStatusReports(opened, incarnations, () => member)
   const roster = createMemberRoster(opened, directoryStateMachine, swarmTable, statusReports)
   const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
-  const maxMissedKeepalives = options.cluster?.maxMissedKeepalives ?? DEFAULT_MAX_MISSED_KEEPALIVES
   const base = {
     ...opened,
     mainLoopCallbacks,
     incarnation,
     keepaliveMs,
-    maxMissedKeepalives,
     swarmTable,
     swarmStateMachine,
     directoryStateMachine,
@@ -193,17 +189,7 @@ function createRaftMember(
   >,
   parts: () => ReplicaComponents,
 ): Member<PendingRingBatch> {
-  const {
-    options,
-    raftCore,
-    identity,
-    log,
-    network,
-    mainLoopCallbacks,
-    incarnation,
-    keepaliveMs,
-    maxMissedKeepalives,
-  } = base
+  const { options, raftCore, identity, log, network, mainLoopCallbacks, incarnation, keepaliveMs } = base
   const { swarmTable, directoryStateMachine, roster, changeFeed, statusReports, incarnations } = base
   return new Member(
     {
@@ -215,13 +201,11 @@ function createRaftMember(
       machine: directoryStateMachine,
       feed: changeFeed,
       keepaliveMs,
-      maxMissedKeepalives,
       transport: network?.transport ?? NULL_TRANSPORT,
       snapshotTransport: {
         sendSnapshot: (to, m) => parts().snapshotTransfers?.queueSnapshotTransfer(to, m),
         onSnapshotMessage: (from, m) => parts().snapshotTransfers?.onSnapshotMessage(from, m),
       },
-      lingerMs: options.batchLingerMs,
       requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
       allowUnsyncedWrites: options.fsync === 'interval',
       snapshotThresholdLogBytes: options.snapshotThresholdLogBytes,

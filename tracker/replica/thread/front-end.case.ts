@@ -88,7 +88,6 @@ export const startTestReplica = async (
     bootstrapSettings: DEFAULT_SETTINGS,
     servingStateBuffer: buffer,
     frontEndRingBuffers: [frontEnd.ringBuffers],
-    batchLingerMs: 1,
     snapshotThresholdLogBytes: 64 * 1024 * 1024,
     ...change,
   })

@@ -38,7 +38,6 @@ const startNamedReplica = async (
     bootstrapSettings: DEFAULT_SETTINGS,
     servingStateBuffer,
     frontEndRingBuffers: [frontEnd.ringBuffers],
-    batchLingerMs: 1,
     snapshotThresholdLogBytes: 64 * 1024 * 1024,
     onStatusMessage: (note) => statusMessages.push(note),
     cluster: {
@@ -50,7 +49,6 @@ const startNamedReplica = async (
       joinAsLearner: false,
       networkKeys: [NETWORK_KEY],
       keepaliveMs: 1000,
-      maxMissedKeepalives: 2,
       maxVoters: 5,
       autoPromote: true,
       preferHighestIdAsLeader: false,

@@ -10,6 +10,9 @@ import { proposeEntry } from './commands.ts'
 import type { ReplicaComponents } from './components.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
 
+/** Announces per second for one torrent at which its shard should get a read replica. */
+const HOT_TORRENT_RATE = 20_000
+
 /** Returns the controller, which already serves calls, or null for a standalone replica. */
 export function createShardController(
   components: ReplicaComponents,
@@ -23,7 +26,7 @@ export function createShardController(
     name: options.name,
     controlAddress: options.controlAddress ?? '',
     joinAddresses: options.cluster?.shardJoin ?? [],
-    hotTorrentRate: options.cluster?.hotTorrentRate ?? Number.POSITIVE_INFINITY,
+    hotTorrentRate: HOT_TORRENT_RATE,
     leaderTerm: () => (member.replica.isLeader && !shutdown.isShuttingDown ? member.term : 0),
     leaderAddress: () => members().find(({ id }) => id === member.replica.status.leader)?.address ?? '',
     memberAddresses: () => members().map(({ address }) => address),

@@ -3,6 +3,7 @@
 
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
+import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
 import { MIN_VERSION_WITH_MEMBER_NUMBERS } from '../directory/numbers.ts'
 import type { EventLoopStats } from '../event-loop.ts'
 import { nextVersionUpgrade, type VersionUpgrade } from '../membership/cluster-version.ts'
@@ -120,15 +121,7 @@ const describeShortIdConflict = ({
 }
 
 const nextClusterVersionUpgrade = (
-  {
-    swarmTable,
-    member,
-    directoryStateMachine,
-    statusReports,
-    identity,
-    keepaliveMs,
-    maxMissedKeepalives,
-  }: ReplicaComponents,
+  { swarmTable, member, directoryStateMachine, statusReports, identity, keepaliveMs }: ReplicaComponents,
   nowMs: number,
 ): VersionUpgrade => {
   const { peers } = member
@@ -151,7 +144,7 @@ const nextClusterVersionUpgrade = (
     own,
     others,
     directoryStateMachine.directory,
-    keepaliveMs * maxMissedKeepalives,
+    keepaliveMs * MAX_MISSED_KEEPALIVES,
   )
 }
 

@@ -1,6 +1,7 @@
 // Builds this member's current view of the cluster, which is the input to membership decisions.
 
 import { monotonicMs } from '../../threads/state.ts'
+import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
 import type { Directory } from '../directory/directory.ts'
 import { MIN_VERSION_WITH_MEMBER_NUMBERS } from '../directory/numbers.ts'
 import { type ClusterView, viewFromMember } from '../membership/view.ts'
@@ -8,12 +9,12 @@ import type { MemberReports } from './common/status-report.ts'
 import type { ReplicaComponents } from './components.ts'
 
 export function buildClusterView(parts: ReplicaComponents): ClusterView {
-  const { identity, options, statusReports, keepaliveMs, maxMissedKeepalives } = parts
+  const { identity, options, statusReports, keepaliveMs } = parts
   const nowMs = monotonicMs()
   return {
     selfId: identity.memberId,
     ...viewFromMember(parts.member, parts.directoryStateMachine.directory, nowMs),
-    deadAfterSilenceMs: keepaliveMs * maxMissedKeepalives,
+    deadAfterSilenceMs: keepaliveMs * MAX_MISSED_KEEPALIVES,
     maxVoters: options.cluster?.maxVoters ?? 1,
     autoPromoteLearners: options.cluster?.autoPromote ?? false,
     // Report address changes only with a lease. Otherwise the member list may be stale and lack a change

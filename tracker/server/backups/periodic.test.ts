@@ -45,7 +45,6 @@ function startFakeBackups(t: TestContext, backupDir: string, maxBackupFiles = 2)
       backupDir,
       backupIntervalMs: 1,
       maxBackupFiles,
-      backupMaxAgeMs: Number.POSITIVE_INFINITY,
       backupCredentials: false,
     },
     replica,
@@ -73,12 +72,6 @@ test("file names sort by time; retention keeps this replica's newest backups and
   assert.deepEqual(backupFilesToDelete(files, 'r0', at(1), 2), [at(2), `${at(0)}.part`])
   assert.deepEqual(backupFilesToDelete(files, 'r0', at(1), 1), [at(2), at(3), `${at(0)}.part`])
   assert.deepEqual(backupFilesToDelete(files, 'r0', at(3), 9), [`${at(0)}.part`])
-  assert.deepEqual(
-    backupFilesToDelete(files, 'r0', at(3), 9, at(2)),
-    [at(1), `${at(0)}.part`],
-    'the age limit applies below the count limit',
-  )
-  assert.deepEqual(backupFilesToDelete(files, 'r0', at(1), 9, at(9)), [at(2), at(3), `${at(0)}.part`])
 })
 
 test('backups to a missing directory are reported and retried, leave no partial files and keep unrelated files', async (t) => {
@@ -108,7 +101,6 @@ test('takes no backups if no directory is configured', () => {
     backupDir: null,
     backupIntervalMs: 1,
     maxBackupFiles: 1,
-    backupMaxAgeMs: Number.POSITIVE_INFINITY,
     backupCredentials: false,
   }
   const backups = startPeriodicBackups(

@@ -37,19 +37,12 @@ type BackupTimeAndSize = { readonly writtenAtMs: number; readonly sizeBytes: num
 
 export type PeriodicBackupOptions = Pick<
   TrackerConfig,
-  'name' | 'backupDir' | 'backupIntervalMs' | 'maxBackupFiles' | 'backupMaxAgeMs' | 'backupCredentials'
+  'name' | 'backupDir' | 'backupIntervalMs' | 'maxBackupFiles' | 'backupCredentials'
 >
 
 /** Starts periodic backups. `isServing` returns true while the replica is serving and its data is current. */
 export function startPeriodicBackups(
-  {
-    name,
-    backupDir,
-    backupIntervalMs,
-    maxBackupFiles,
-    backupMaxAgeMs,
-    backupCredentials,
-  }: PeriodicBackupOptions,
+  { name, backupDir, backupIntervalMs, maxBackupFiles, backupCredentials }: PeriodicBackupOptions,
   replica: Pick<ReplicaHandle, 'startBackup'>,
   isServing: () => boolean,
   log: Pick<Logger, 'info' | 'warn'>,
@@ -74,10 +67,7 @@ export function startPeriodicBackups(
     const file = backupFileName(name, Date.now())
     const sizeBytes = await writeBackup(join(backupDir, file), yieldChunksUntilStopped(chunks))
     last = { writtenAtMs: Date.now(), sizeBytes }
-    const oldest = Number.isFinite(backupMaxAgeMs)
-      ? backupFileName(name, last.writtenAtMs - backupMaxAgeMs)
-      : ''
-    for (const old of backupFilesToDelete(await readdir(backupDir), name, file, maxBackupFiles, oldest))
+    for (const old of backupFilesToDelete(await readdir(backupDir), name, file, maxBackupFiles))
       await rm(join(backupDir, old), { force: true })
     if (lastError !== '') log.info(`backups to ${backupDir} are succeeding again`)
     lastError = ''
@@ -137,14 +127,13 @@ const isBackupFileOfReplica = (file: string, name: string): boolean =>
 
 /**
  * Returns this replica's backup files to delete once the new backup `written` is complete, including partial
- * files left by a crash. Names that sort before `oldest` are deleted regardless of `keep`.
+ * files left by a crash.
  */
 export const backupFilesToDelete = (
   files: readonly string[],
   name: string,
   written: string,
   keep: number,
-  oldest = '',
 ): readonly string[] => {
   // Always keep the backup that was just written, even if the clock went backwards.
   const own = files.filter((file) => isBackupFileOfReplica(file, name) && file !== written).sort()
@@ -153,7 +142,7 @@ export const backupFilesToDelete = (
       file.endsWith(PARTIAL_FILE_SUFFIX) &&
       isBackupFileOfReplica(file.slice(0, -PARTIAL_FILE_SUFFIX.length), name),
   )
-  return [...own.filter((file, i) => i <= own.length - keep || file < oldest), ...parts]
+  return [...own.filter((_, i) => i <= own.length - keep), ...parts]
 }
 
 async function findNewestBackup(folder: string, name: string): Promise<BackupTimeAndSize | null> {

@@ -130,7 +130,7 @@ export async function runCluster(
   stopping = true
   print(`${outcome}: stopping all replicas`)
   await Promise.race([localAgent?.stop(), signals.second.catch(() => {})])
-  const ends = await stopAllReplicas(children, signals, config.purgeOnStop)
+  const ends = await stopAllReplicas(children, signals)
   const bad = children.filter((_, i) => ends[i]!.code !== OK && !replicasWithReportedExit.has(children[i]!))
   for (const child of bad) print(`${child.plan.name} exited with ${formatExit(await child.exited)}`)
   print('stopped')
@@ -165,16 +165,16 @@ async function startReplicas(
     signals.first.then(() => null),
   ])
   if (signals.startupSignal.aborted) {
-    await stopAllReplicas(children, signals, false)
+    await stopAllReplicas(children, signals)
     return printStoppedAndReturnOk()
   }
   if (failed !== null) {
     const { plan, exitStatus } = failed
     print(`${plan.name} failed to start (${formatExit(exitStatus)}, see above); stopping all replicas`)
-    await stopAllReplicas(children, signals, false)
+    await stopAllReplicas(children, signals)
     return exitStatus.code ?? FAILURE
   }
-  await stopAllReplicas(unused, signals, false)
+  await stopAllReplicas(unused, signals)
   return children.filter((child) => !unused.includes(child))
 }
 
@@ -224,24 +224,12 @@ function spawnReplica(plan: ReplicaLaunchPlan): ReplicaProcess {
   return { plan, process: child, ready, exited }
 }
 
-/**
- * Stops all replicas concurrently, or one by one if they purge their data and must leave the cluster first.
- */
-async function stopAllReplicas(
-  children: readonly ReplicaProcess[],
-  signals: Signals,
-  oneByOne: boolean,
-): Promise<readonly ExitStatus[]> {
-  const ends: Promise<ExitStatus>[] = []
+function stopAllReplicas(children: readonly ReplicaProcess[], signals: Signals): Promise<ExitStatus[]> {
   signals.second.catch(() => {
-    for (const { process: each } of children) each.kill('SIGKILL')
+    for (const child of children) child.process.kill('SIGKILL')
   })
-  for (const child of children) {
-    child.process.kill('SIGTERM')
-    ends.push(child.exited)
-    if (oneByOne) await child.exited
-  }
-  return await Promise.all(ends)
+  for (const child of children) child.process.kill('SIGTERM')
+  return Promise.all(children.map(({ exited }) => exited))
 }
 
 async function bannerRowOf({

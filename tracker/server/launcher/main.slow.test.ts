@@ -136,22 +136,15 @@ test('with a corrupt Raft log, the tracker exits with code 74 and explains what 
   assert.match(out, /the Raft log is damaged.*delete/)
 })
 
-test('skep start prints announce URLs, and --purge-on-stop deletes the Raft log', async (t) => {
+test('skep start prints announce URLs, and stops on Ctrl-C', async (t) => {
   const dataDir = createTempDir(t)
-  const { child, waitForOutput, ended } = spawnSkep(t, [
-    'start',
-    ...LOCAL_FLAGS,
-    '--data-dir',
-    dataDir,
-    '--purge-on-stop',
-  ])
+  const { child, waitForOutput, ended } = spawnSkep(t, ['start', ...LOCAL_FLAGS, '--data-dir', dataDir])
   await waitForOutput(/Press Ctrl-C to stop/)
   child.kill('SIGINT')
   const { code, out } = await ended
   assert.equal(code, 0)
   assert.match(out, /udp:\/\/127\.0\.0\.1:\d+\/announce\n +http:\/\/127\.0\.0\.1:\d+\/announce/)
   assert.match(out, /info +r0 stopped/)
-  assert.deepEqual(readdirSync(join(dataDir, 'replica')), [])
 })
 
 test('commands print help and version, and suggest corrections for typos', async () => {

@@ -155,10 +155,10 @@ async function runUntilExit(
   log: Logger,
 ): Promise<number> {
   const end = await Promise.race([
-    signals.first.then((signal) => ({ reason: signal, purge: config.purgeOnStop, stays: false })),
+    signals.first.then((signal) => ({ reason: signal, purge: false, stays: false })),
     running.stopOrStartRequested.then((request) => {
       const { purge, keepControl: stays } = { keepControl: false, purge: false, ...request }
-      return { reason: 'control API', purge: purge || (config.purgeOnStop && !stays), stays }
+      return { reason: 'control API', purge, stays }
     }),
     running.failed,
   ])

@@ -30,6 +30,7 @@ import {
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ProbeResult, StatsPath } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import { controlApiHostNamesOf } from '../components.ts'
 import type { PublicTlsSettings } from './tls.ts'
 
@@ -263,6 +264,7 @@ export async function openControlListener(
   const listener = new ControlListener(setup, version, keys, tls, log)
   const server = await startControlServer({
     ...config,
+    requestTimeoutMs: requestTimeoutMsOf(config),
     allowedHostNames: controlApiHostNamesOf(config),
     tls,
     tokens: listener.tokens,

@@ -7,7 +7,9 @@ import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { ShardFrontEnds } from '../../shard/forward/network.ts'
+import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
+import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import {
   advertisedControlAddressOf,
   bootstrapSettingsOf,
@@ -61,6 +63,7 @@ export async function startReplicaAndAwaitMembership(
     if (reason !== '') log.info(reason)
   }
   const own = {
+    requestTimeoutMs: requestTimeoutMsOf(config),
     softwareVersion: version,
     controlAddress: advertisedControlAddressOf(config, controlListener.port),
     onStatusMessage,
@@ -69,7 +72,7 @@ export async function startReplicaAndAwaitMembership(
   const watched = { networkKeyUpdates: watchedNetworkKeys, seedAddressUpdates }
   const cluster = clusterOptionsOf(config, watchedNetworkKeys.keys, seedAddressUpdates?.value ?? null)
   const bootstrap = {
-    bootstrapSettings: bootstrapSettingsOf(config),
+    bootstrapSettings: { ...DEFAULT_SETTINGS, ...bootstrapSettingsOf(config) },
     servingStateBuffer,
     frontEndRingBuffers,
     webSocketRelayPort: webRtcSignalingPort,
@@ -78,7 +81,6 @@ export async function startReplicaAndAwaitMembership(
   }
   const storage = {
     storesPeerDetails: config.peerDetails,
-    batchLingerMs: config.lingerMs,
     snapshotThresholdLogBytes: config.snapshotLogBytes,
   }
   const until = AbortSignal.any([options.signal, controlListener.stopSignal])

@@ -18,6 +18,7 @@ import { ShardRoutes } from '../../shard/ring/routes.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
+import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import { startPeriodicBackups } from '../backups/periodic.ts'
 import {
   allocateSharedMemory,
@@ -166,7 +167,7 @@ async function startReplicaThreadAndUdp(
   const mainQueue = new ForwardQueue(
     forwardQueues.at(-1)!,
     new ShardRoutes(store),
-    config.requestTimeoutMs,
+    requestTimeoutMsOf(config),
     randomInt(2 ** 31),
   )
   const shared = {

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { type AdaptiveIntervalState, initialIntervalState, nextIntervalState } from './interval.ts'
 
-const limits = { intervalSeconds: 1800, intervalMaxSeconds: 3600, targetResponseRate: 100 }
+const limits = { intervalSeconds: 1800, intervalMaxSeconds: 3600 }
 
 /**
  * Simulates `peers` peers that reannounce after the interval they were given. Returns the final state and the
@@ -35,22 +35,22 @@ function simulateAnnounces(
 }
 
 test('the announce interval is unchanged while the response rate is below its target', () => {
-  assert.equal(simulateAnnounces(150_000, 10).state.intervalSeconds, 1800)
+  assert.equal(simulateAnnounces(150_000_000, 10).state.intervalSeconds, 1800)
 })
 
 test('the announce interval grows until the response rate falls to its target', () => {
-  const { state, responsesPerSecond } = simulateAnnounces(270_000, 40)
+  const { state, responsesPerSecond } = simulateAnnounces(270_000_000, 40)
   assert.ok(Math.abs(state.intervalSeconds - 2700) < 200, `interval ${state.intervalSeconds}`)
-  assert.ok(Math.abs(responsesPerSecond - 100) < 10, `rate ${responsesPerSecond}`)
+  assert.ok(Math.abs(responsesPerSecond - 100_000) < 10_000, `rate ${responsesPerSecond}`)
 })
 
 test('the announce interval never exceeds --interval-max', () => {
-  assert.equal(simulateAnnounces(100_000_000, 10).state.intervalSeconds, 3600)
+  assert.equal(simulateAnnounces(100_000_000_000, 10).state.intervalSeconds, 3600)
 })
 
 test('the announce interval stays within its limits and changes gradually', () => {
   fc.assert(
-    fc.property(fc.array(fc.tuple(fc.nat(1_000_000), fc.nat(20)), { maxLength: 200 }), (steps) => {
+    fc.property(fc.array(fc.tuple(fc.nat(1_000_000_000), fc.nat(20)), { maxLength: 200 }), (steps) => {
       let state = initialIntervalState(limits)
       for (const [responses, elapsed] of steps) {
         const before = state

@@ -5,8 +5,6 @@
 export type AnnounceIntervalLimits = {
   readonly intervalSeconds: number
   readonly intervalMaxSeconds: number
-  /** Responses per second above which the interval grows. */
-  readonly targetResponseRate: number
 }
 
 export type AdaptiveIntervalState = {
@@ -21,6 +19,8 @@ export type AdaptiveIntervalState = {
   readonly intervalSeconds: number
 }
 
+/** Responses per second above which the interval grows. */
+export const TARGET_RESPONSE_RATE = 100_000
 /** Maximum relative change of the interval per second. */
 const MAX_RELATIVE_CHANGE_PER_SECOND = 0.002
 
@@ -55,7 +55,7 @@ export function nextIntervalState(
     state.averageSentIntervalSeconds,
   )
   const desired = clamp(
-    (responsesPerSecond * averageSentIntervalSeconds) / limits.targetResponseRate,
+    (responsesPerSecond * averageSentIntervalSeconds) / TARGET_RESPONSE_RATE,
     limits.intervalSeconds,
     limits.intervalMaxSeconds,
   )

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { mergeLayers, type Source } from '@skep/cli/options/layers.ts'
-import { OPTIONS } from '../../config/options.ts'
 import { OPTION_TABLE } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
+import { SOCKET_BUFFER_BYTES } from '../../frontend/udp/start.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { batchEntry, bootstrapEntry, connectionIdKeyEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../../swarm/machine/apply.ts'
@@ -89,7 +89,7 @@ test('warns when a replicated setting overrides an explicit option, but not when
 test('a UDP receive buffer that is smaller than requested produces a warning with a suggested fix', () => {
   const { config: defaults } = configFromEnvironment()
   const udp = {
-    receiveBufferBytes: [defaults.udpReceiveBufferBytes],
+    receiveBufferBytes: [SOCKET_BUFFER_BYTES],
     ports: { proxiedUdp: defaults.proxiedUdpPort },
   }
   assert.deepEqual(udpWarnings(defaults, udp), [])
@@ -101,7 +101,6 @@ test('a UDP receive buffer that is smaller than requested produces a warning wit
     udpWarnings(defaults, { ...udp, ports: { proxiedUdp: 0 } })[0]!,
     /port 5557 is already in use.*--proxied-udp-port/,
   )
-  assert.equal(OPTIONS.udpReceiveBufferBytes.default, defaults.udpReceiveBufferBytes)
 })
 
 test('the key that signs UDP connection IDs expires after a day on the replicated clock, and rotation resets its age', () => {

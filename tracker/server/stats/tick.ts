@@ -14,7 +14,12 @@ import { clusterVersionEntry, connectionIdKeyEntry, type HashKey } from '../../s
 import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs, type SharedReplicaState } from '../../threads/state.ts'
-import { type AnnounceIntervalLimits, initialIntervalState, nextIntervalState } from './interval.ts'
+import {
+  type AnnounceIntervalLimits,
+  initialIntervalState,
+  nextIntervalState,
+  TARGET_RESPONSE_RATE,
+} from './interval.ts'
 import { createRejectedReplicaWarner } from './rejected-connections.ts'
 import type { PeerTotalsScanner } from './table-scan.ts'
 
@@ -58,7 +63,6 @@ export function readinessGraceMsOf(
 
 export type TickerOptions = {
   readonly keepaliveMs: number
-  readonly targetResponseRate: number
   readonly log: Logger
   readonly store: Store
   readonly sharedServingState: SharedReplicaState
@@ -114,8 +118,8 @@ const notReadyReason = (lastServingAtMs: number): string =>
     ? 'starting: reading the Raft log'
     : 'no lease: announces are waiting for a leader'
 
-const refillShortIntervalBudget = ({ sharedServingState, targetResponseRate }: TickerOptions): void =>
-  sharedServingState.refillShortIntervalBudget(Math.ceil(targetResponseRate * SHORT_INTERVAL_LOAD_FRACTION))
+const refillShortIntervalBudget = ({ sharedServingState }: TickerOptions): void =>
+  sharedServingState.refillShortIntervalBudget(Math.ceil(TARGET_RESPONSE_RATE * SHORT_INTERVAL_LOAD_FRACTION))
 
 const readinessNotes = ({ accessListErrors, store }: TickerOptions): string =>
   [...Object.values(accessListErrors()).filter((error) => error !== ''), ...tableNearlyFullNotes(store)].join(
@@ -126,7 +130,6 @@ export function startTicker(options: TickerOptions): Ticker {
   const { sharedServingState, store, replica } = options
   const limits = (): AnnounceIntervalLimits => ({
     ...store.settings,
-    targetResponseRate: options.targetResponseRate,
   })
   let interval = initialIntervalState({ ...limits(), intervalSeconds: sharedServingState.intervalSeconds })
   let previous = { responseCount: 0, atMs: monotonicMs() }

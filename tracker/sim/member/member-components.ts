@@ -11,7 +11,8 @@ import { MAX_ADDRESSES_PER_REPORT, MemberReports } from '../../replica/thread/co
 import { requestedShortIdsOf } from '../../replica/thread/view.ts'
 import { type BootstrapRecord, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import type { SwarmMachine } from '../../swarm/machine/machine.ts'
-import { KEEPALIVE_INTERVAL_MS, MAX_MISSED_KEEPALIVES, type NodeEnvironment } from '../host.ts'
+import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
+import { KEEPALIVE_INTERVAL_MS, type NodeEnvironment } from '../host.ts'
 import type { SimulatedNetwork } from './member-network.ts'
 
 export const createSimulatedChangeFeed = (

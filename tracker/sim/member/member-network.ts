@@ -36,15 +36,10 @@ import {
   type OutgoingStream,
 } from '../../replica/transport/frames/types.ts'
 import type { StreamConnection } from '../../replica/transport/stream.ts'
+import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
 import { createResendOldBatchInjector } from '../canaries.ts'
 import { FIRST_NON_RAFT_MESSAGE_TYPE } from '../env/trace.ts'
-import {
-  type Frame,
-  KEEPALIVE_INTERVAL_MS,
-  MAX_MISSED_KEEPALIVES,
-  type NodeEnvironment,
-  nodeNumberOfAddress,
-} from '../host.ts'
+import { type Frame, KEEPALIVE_INTERVAL_MS, type NodeEnvironment, nodeNumberOfAddress } from '../host.ts'
 import { isStreamFrameKind, SimulatedSnapshotStreams } from './streams.ts'
 
 /** Identifies the member, and the run of its process, that sent a simulated message. */

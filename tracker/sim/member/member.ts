@@ -28,12 +28,12 @@ import type { MemberReports } from '../../replica/thread/common/status-report.ts
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { SERVING, STARTING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
+import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
 import { createBootstrapFlowForNode } from '../bootstrap.ts'
 import { applyAdmitsCopiesBug, injectFalseRemovalRejection, logWithInjectedBug } from '../canaries.ts'
 import {
   type Frame,
   KEEPALIVE_INTERVAL_MS,
-  MAX_MISSED_KEEPALIVES,
   type NodeEnvironment,
   nodeNumberOfAddress,
   REQUEST_TIMEOUT_MS,
@@ -48,7 +48,6 @@ import {
 import { SimulatedNetwork } from './member-network.ts'
 import { stateMachineWithObserver } from './observed-machine.ts'
 
-const BATCH_LINGER_MS = 2
 /** How long a graceful stop waits for work in progress. */
 const GRACEFUL_STOP_TIMEOUT_MS = 3000
 const COMMIT_TIMEOUT_POLL_INTERVAL_MS = 100
@@ -328,8 +327,6 @@ class SimulatedMember implements SimulatedMemberProcess {
           onSnapshotMessage: (from, message) => this.snapshotTransfers!.onSnapshotMessage(from, message),
         },
         keepaliveMs: KEEPALIVE_INTERVAL_MS,
-        maxMissedKeepalives: MAX_MISSED_KEEPALIVES,
-        lingerMs: BATCH_LINGER_MS,
         requestTimeoutMs:
           environment.injectedBug === 'resends-expired-changes' ? Infinity : REQUEST_TIMEOUT_MS,
         allowUnsyncedWrites: false,

@@ -11,6 +11,8 @@ import type { Store } from '../table/store.ts'
 
 /** Length of the time window that a connection ID is bound to, in milliseconds of cluster time. */
 export const CONNECTION_ID_WINDOW_MS = 120_000
+/** Time windows for which an ID stays valid beyond the lifetime in BEP 15, because clients keep IDs longer. */
+const GRACE_WINDOWS = 1
 
 /**
  * How long a provisional connection ID (one issued without a read lease) stays valid on the member that
@@ -29,7 +31,6 @@ export class ConnectionIds {
   idHighWord = 0
   private readonly store: Store
   private currentTimeWindow = 0
-  private extraAcceptedTimeWindows = 0
   private currentKeyWord0 = 0
   private currentKeyWord1 = 0
   private previousKeyWord0 = 0
@@ -45,19 +46,17 @@ export class ConnectionIds {
 
   constructor(store: Store) {
     this.store = store
-    this.reloadKeysAndTime(0)
+    this.reloadKeysAndTime()
   }
 
   /**
-   * Reloads the current time window and the connection ID keys. Call once per batch of datagrams. IDs from
-   * the previous window are always accepted, and `graceWindows` is the number of older windows that are
-   * accepted too. `nowMs` comes from any monotonic clock.
+   * Reloads the current time window and the connection ID keys. Call once per batch of datagrams.
+   * `nowMs` comes from any monotonic clock.
    */
-  reloadKeysAndTime(graceWindows: number, nowMs = 0): void {
+  reloadKeysAndTime(nowMs = 0): void {
     const c = this.store.controlWords
     this.nowMs = nowMs
     this.currentTimeWindow = Math.floor(this.store.sharedTimeMs / CONNECTION_ID_WINDOW_MS)
-    this.extraAcceptedTimeWindows = Math.min(200, graceWindows)
     this.currentKeyWord0 = c[CTRL_CONNECTION_ID_KEYS_OFFSET]!
     this.currentKeyWord1 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1]!
     this.previousKeyWord0 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 2]!
@@ -89,13 +88,13 @@ export class ConnectionIds {
 
   /**
    * True if the connection ID was issued for this address in the next, current or previous time window, or in
-   * one of the `extraAcceptedTimeWindows` before those. Also true for an ID that this member recently issued
+   * one of the `GRACE_WINDOWS` before those. Also true for an ID that this member recently issued
    * without a Raft read lease.
    */
   isValidForAddress(lo: number, hi: number, a0: number, a1: number, a2: number, a3: number): boolean {
     const behind = ((this.currentTimeWindow + 1) & 0xff) - ((hi >>> 24) & 0xff)
     let age = (behind & 0xff) - 1 // -1: next window, 0: current, 1: previous
-    if (age > this.extraAcceptedTimeWindows + 1) {
+    if (age > GRACE_WINDOWS + 1) {
       if (
         this.nowMs > this.noLeaseIdsValidUntilMs ||
         hi >>> 24 !== (this.windowLastIssuedWithoutLease & 0xff)

@@ -260,27 +260,28 @@ test('a connection ID is valid on every member, only for its address, for two ti
     }
   }
   at(a, CONNECTION_ID_WINDOW_MS * 3)
-  ids.reloadKeysAndTime(0)
+  ids.reloadKeysAndTime()
   ids.generateForAddress(0x01020304, 0, 0, 0)
   const { idLowWord, idHighWord } = ids
-  const good = (c: ConnectionIds, grace: number) => {
-    c.reloadKeysAndTime(grace)
+  const good = (c: ConnectionIds) => {
+    c.reloadKeysAndTime()
     return c.isValidForAddress(idLowWord, idHighWord, 0x01020304, 0, 0, 0)
   }
-  assert.equal(good(ids, 0), true)
+  assert.equal(good(ids), true)
   assert.equal(ids.isValidForAddress(idLowWord, idHighWord, 0x01020305, 0, 0, 0), false, 'another address')
   assert.equal(ids.isValidForAddress(idLowWord ^ 1, idHighWord, 0x01020304, 0, 0, 0), false)
   assert.equal(ids.isValidForAddress(idLowWord, idHighWord ^ 1, 0x01020304, 0, 0, 0), false)
   number = 0
   at(b, CONNECTION_ID_WINDOW_MS * 2)
-  assert.equal(good(others, 0), true, 'a member that is a window behind')
+  assert.equal(good(others), true, 'a member that is a window behind')
   at(b, CONNECTION_ID_WINDOW_MS * 4)
-  assert.equal(good(others, 0), true, 'the previous window')
+  assert.equal(good(others), true, 'the previous window')
   b.apply.apply(connectionIdKeyEntry([33, 44]))
-  assert.equal(good(others, 0), true, 'a new key does not invalidate IDs from earlier windows')
+  assert.equal(good(others), true, 'a new key does not invalidate IDs from earlier windows')
   at(b, CONNECTION_ID_WINDOW_MS * 5)
-  assert.equal(good(others, 0), false)
-  assert.equal(good(others, 1), true, 'one window of grace')
+  assert.equal(good(others), true, 'one window of grace')
+  at(b, CONNECTION_ID_WINDOW_MS * 6)
+  assert.equal(good(others), false)
   others.generateForAddress(0x01020304, 0, 0, 0)
   const fresh = { lo: others.idLowWord, hi: others.idHighWord }
   assert.equal(others.isValidForAddress(fresh.lo, fresh.hi, 0x01020304, 0, 0, 0), true)

@@ -41,7 +41,7 @@ export const DEFAULT_SETTINGS: Settings = {
 }
 
 /** Valid range of each numeric setting, as [min, max]. */
-const SETTING_LIMITS: { readonly [K in keyof Settings]?: readonly [number, number] } = {
+export const SETTING_LIMITS: { readonly [K in keyof Settings]?: readonly [number, number] } = {
   intervalSeconds: [10, 86_400],
   intervalMaxSeconds: [10, 86_400],
   numwantDefault: [0, 1000],

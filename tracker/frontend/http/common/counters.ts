@@ -47,7 +47,7 @@ export const HTTP_COUNTER_HELP = {
   waited: 'Requests that waited for a leader',
   waitingFull: 'Requests rejected because too many were waiting for a leader',
   waitingTimedOut: 'Requests that timed out waiting for a leader',
-  expired: 'Requests rejected because they may have waited in a buffer for longer than --request-timeout',
+  expired: 'Requests rejected because they may have waited in a buffer for longer than the request timeout',
   forwarded: 'Announces and scrapes passed to the shard that owns their torrent',
   forwardFailed:
     'Forwarded requests that got a 503, because their shard was unavailable, busy or rate-limited them',

@@ -192,7 +192,7 @@ export class PacketHandler {
    * Sets the current time and the announce interval. While the disk is full, announces that would change a
    * swarm are rejected. Call once per batch.
    */
-  beginBatch(nowMs: number, intervalSeconds: number, graceWindows: number, storeFull: boolean): void {
+  beginBatch(nowMs: number, intervalSeconds: number, storeFull: boolean): void {
     this.nowMs = nowMs
     this.announceIntervalSeconds = intervalSeconds
     this.isDiskFull = storeFull
@@ -200,7 +200,7 @@ export class PacketHandler {
     // get peers. A new passkey mode applies at once, so that no announce is served unchecked or uncounted.
     if (this.maxNumwantIpv4 === 0 || this.currentPasskeyMode !== this.authenticator.passkeyMode)
       this.reloadSettings()
-    this.connectionIds.reloadKeysAndTime(graceWindows, nowMs)
+    this.connectionIds.reloadKeysAndTime(nowMs)
     this.admission?.beginBatch(nowMs, this.pendingCommits.slotsInUse)
   }
 

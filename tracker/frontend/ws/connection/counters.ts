@@ -25,7 +25,7 @@ export const WEB_COUNTERS = {
   waited: 'Messages that waited for a leader',
   waitingFull: 'Requests rejected because too many were waiting for a leader',
   waitingTimedOut: 'Requests that timed out waiting for a leader',
-  expired: 'Messages rejected because they may have waited in a buffer for longer than --request-timeout',
+  expired: 'Messages rejected because they may have waited in a buffer for longer than the request timeout',
   forwarded: 'Messages passed to the shard that owns their torrent',
   forwardFailed: 'Requests rejected because the shard that owns their torrent was unavailable',
   offers: 'WebRTC offers received',

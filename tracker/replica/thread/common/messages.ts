@@ -41,8 +41,6 @@ export type ReplicaOptions = {
    * The front ends' queues of requests for other shards. If absent, the replica cannot be part of a shard.
    */
   readonly shardFrontEnds?: ShardFrontEnds
-  /** How long the replica collects swarm changes before it proposes them to Raft as one batch. */
-  readonly batchLingerMs: number
   /** Log size at which a snapshot is taken and the log is compacted. */
   readonly snapshotThresholdLogBytes: number
   /** Uptime after which this replica agrees to raise the cluster version. All replicas must agree. */
@@ -74,17 +72,14 @@ export type ClusterOptions = {
   readonly joinAddresses: readonly string[] | null
   /** Initial replica addresses from `--peers-file`, or null if there is no such file. */
   readonly seedAddresses?: readonly string[] | null
-  /** `--shard`, `--shard-join` and `--hot-torrent-rate`. If absent, the replica belongs to shard 0. */
+  /** `--shard` and `--shard-join`. If absent, the replica belongs to shard 0. */
   readonly shard?: number
   readonly shardJoin?: readonly string[]
-  readonly hotTorrentRate?: number
   /** If true, joins as a permanent learner. */
   readonly joinAsLearner: boolean
   /** Shared secrets with which replicas authenticate. The first is used for outgoing connections. */
   readonly networkKeys: readonly string[]
   readonly keepaliveMs: number
-  /** Number of missed keepalives (heartbeats) after which the leader is considered dead. */
-  readonly maxMissedKeepalives: number
   /**
    * Learners are promoted automatically up to this many voters. If `autoPromote` is false, they are promoted
    * only on request.

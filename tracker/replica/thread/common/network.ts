@@ -4,6 +4,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { monotonicMs } from '../../../threads/state.ts'
+import { MAX_MISSED_KEEPALIVES } from '../../../threads/timeouts.ts'
 import {
   type AdvertisedAddress,
   AdvertisedAddresses,
@@ -127,7 +128,7 @@ export class Network {
       now: monotonicMs,
       random: () => randomBytes(4).readUInt32LE() / 2 ** 32,
       keepaliveMs: options.keepaliveMs,
-      maxMissedKeepalives: options.maxMissedKeepalives,
+      maxMissedKeepalives: MAX_MISSED_KEEPALIVES,
     })
   }
 

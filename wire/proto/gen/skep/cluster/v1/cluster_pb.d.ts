@@ -1599,7 +1599,7 @@ export declare const RestoreSwarmsResponseSchema: GenMessage<RestoreSwarmsRespon
  */
 export declare type StopRequest = Message<"skep.cluster.v1.StopRequest"> & {
   /**
-   * Deletes the log and the snapshots after stopping, like --purge-on-stop.
+   * Deletes the log and the snapshots after stopping.
    *
    * @generated from field: bool purge = 1;
    */

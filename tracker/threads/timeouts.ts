@@ -1,0 +1,14 @@
+// The timeouts that follow from `--keepalive`, which the replica and the front ends must agree on.
+
+/** The election timeout, in keepalive intervals. */
+export const MAX_MISSED_KEEPALIVES = 2
+/** Time allowed for an election, so that requests survive a failover. */
+const ELECTION_ALLOWANCE_MS = 1500
+const MAX_REQUEST_TIMEOUT_MS = 60_000
+
+/**
+ * Returns how long a request waits for a leader or for its change to commit. A request that waited longer in
+ * a buffer is dropped.
+ */
+export const requestTimeoutMsOf = ({ keepaliveMs }: { readonly keepaliveMs: number }): number =>
+  Math.min(MAX_REQUEST_TIMEOUT_MS, keepaliveMs * MAX_MISSED_KEEPALIVES + ELECTION_ALLOWANCE_MS)
