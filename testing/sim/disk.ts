@@ -42,15 +42,12 @@ export class VirtualDisk {
   private readonly clock: Ticker | null
   private readonly random: Random
   private hasCrashed = false
-  /** Boot counter. Each power cut increments it, and a process crash does not. */
-  readonly boot: number
 
   /** If `time` is null, syncs take no simulated time. */
-  constructor(time: Ticker | null, random: Random, pace: DiskLatency, boot = 1) {
+  constructor(time: Ticker | null, random: Random, pace: DiskLatency) {
     this.clock = time
     this.random = random
     this.pace = pace
-    this.boot = boot
   }
 
   fileNames(): string[] {
@@ -130,7 +127,7 @@ export class VirtualDisk {
    */
   crash(how: Crash): VirtualDisk {
     this.hasCrashed = true
-    const next = new VirtualDisk(this.clock, this.random, this.pace, this.boot + (how === 'power' ? 1 : 0))
+    const next = new VirtualDisk(this.clock, this.random, this.pace)
     for (const [name, file] of this.files) {
       if (how === 'power') for (const w of file.unsynced) this.applyCrashOutcome(file.durable, w)
       next.files.set(name, {
@@ -146,7 +143,7 @@ export class VirtualDisk {
    * Returns a copy with the current contents of all files, including unsynced writes, as `cp -a` would make.
    */
   copy(time: Ticker | null = this.clock): VirtualDisk {
-    const next = new VirtualDisk(time, this.random, this.pace, this.boot)
+    const next = new VirtualDisk(time, this.random, this.pace)
     for (const [name, { cached }] of this.files)
       next.files.set(name, { cached: copyOf(cached), durable: copyOf(cached), unsynced: [] })
     return next

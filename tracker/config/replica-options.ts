@@ -41,7 +41,6 @@ export const REPLICA_OPTIONS: OptionDefinitions<
   | 'allowFaults'
   | 'dataDir'
   | 'networkKeyFile'
-  | 'fsync'
   | 'snapshotLogBytes'
   | 'restoreFrom'
   | 'backupDir'
@@ -182,14 +181,6 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     defaultText: 'network.key in the data directory, created with mode 0600',
     description:
       'File with the secret that all replicas share, from which the control API token is derived. Required with --initial-members, --join or --peers-file.',
-  },
-  fsync: {
-    flag: 'fsync',
-    group: 'storage',
-    type: choiceOption('always', 'interval'),
-    default: 'always',
-    description:
-      'When to flush the log to disk: always flushes before each response, and interval a few times per second, so a crash can lose changes.',
   },
   snapshotLogBytes: {
     flag: 'snapshot-log-size',

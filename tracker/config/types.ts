@@ -34,7 +34,6 @@ export type TrackerConfig = {
   readonly allowFaults: boolean
   readonly dataDir: string
   readonly networkKeyFile: string | null
-  readonly fsync: 'always' | 'interval'
   readonly snapshotLogBytes: number
   readonly restoreFrom: string | null
   readonly backupDir: string | null

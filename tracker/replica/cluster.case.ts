@@ -77,7 +77,6 @@ class TestNode {
         feed: this.clients,
         keepaliveMs: 1000,
         requestTimeoutMs: 3500,
-        allowUnsyncedWrites: false,
         snapshotThresholdLogBytes: 64 * 1024 * 1024,
         isFirstStart: incarnation === 1,
         transport: {
@@ -201,7 +200,7 @@ export class Cluster {
     const cluster = new Cluster(await sharedCore, o)
     for (const id of ids) {
       const disk = memoryDisk(`m${id}`)
-      const log = await openLog(disk, { group: 0, allowUnsyncedWrites: false })
+      const log = await openLog(disk, { group: 0 })
       await initializeLog(log, ids)
       await cluster.startNode(id, disk, log)
     }
@@ -219,7 +218,7 @@ export class Cluster {
   /** Starts a member with an empty log. */
   async addEmptyMember(id: number): Promise<TestNode> {
     const disk = memoryDisk(`m${id}`)
-    return this.startNode(id, disk, await openLog(disk, { group: 0, allowUnsyncedWrites: false }))
+    return this.startNode(id, disk, await openLog(disk, { group: 0 }))
   }
 
   kill(id: number): void {
@@ -231,7 +230,7 @@ export class Cluster {
 
   async restart(id: number): Promise<TestNode> {
     const disk = this.nodesById.get(id)!.disk.crashAndReboot()
-    return this.startNode(id, disk, await openLog(disk, { group: 0, allowUnsyncedWrites: false }))
+    return this.startNode(id, disk, await openLog(disk, { group: 0 }))
   }
 
   /**

@@ -97,7 +97,6 @@ export const startReplica = async (
       tickMs: 100,
       electionTicks: 20,
       heartbeatTicks: 10,
-      allowUnsyncedWrites: false,
       snapshotThresholdLogBytes: 64 * 1024 * 1024,
       ...options,
     },

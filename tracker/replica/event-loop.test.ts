@@ -12,7 +12,7 @@ import { ITERATION_AWAITS_WRITE, ITERATION_DID_WORK, ITERATION_IDLE } from './re
 test('after a failed write outside the loop, the log recovers before the next Ready is taken', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
-  await log.append({ hardState: null, entries: makeEntries(1, 3, 1), mustSync: true })
+  await log.append({ hardState: null, entries: makeEntries(1, 3, 1) })
   disk.injectedWriteFault = 'fails'
   // Make a log write fail outside the event loop, as a snapshot or compaction could.
   await assert.rejects(log.incrementStartCount(), LogWriteFailed)
@@ -27,7 +27,7 @@ test('after a failed write outside the loop, the log recovers before the next Re
           turns++
           calls.push(`iteration with a log that ${log.writeFailure === null ? 'works' : 'fails'}`)
           if (turns > 1) return turns === 2 ? ITERATION_DID_WORK : ITERATION_IDLE
-          writing = log.append({ hardState: null, entries: makeEntries(4, 5, 1), mustSync: true })
+          writing = log.append({ hardState: null, entries: makeEntries(4, 5, 1) })
           return ITERATION_AWAITS_WRITE
         },
         get pendingLogWrite() {

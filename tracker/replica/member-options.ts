@@ -39,7 +39,6 @@ export type MemberOptions<T> = {
   readonly keepaliveMs: number
   /** Maximum time that a change waits to be committed. Its outcome is then reported as unknown. */
   readonly requestTimeoutMs: number
-  readonly allowUnsyncedWrites: boolean
   readonly snapshotThresholdLogBytes: number
   /** True on the first start, when no leader's lease can depend on this member. */
   readonly isFirstStart: boolean

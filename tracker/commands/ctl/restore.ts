@@ -218,7 +218,7 @@ async function writeDataDirFromBackup(
   const { dataDir, name } = config
   mkdirSync(dataDir, { recursive: true })
   const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
-  const log = await openLog(levelDbDisk(join(dataDir, 'replica')), { group: 0, allowUnsyncedWrites: false })
+  const log = await openLog(levelDbDisk(join(dataDir, 'replica')), { group: 0 })
   try {
     const random = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
     const identity = newRestoredClusterIdentity(random, MAX_CLUSTER_VERSION)

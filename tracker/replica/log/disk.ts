@@ -57,8 +57,6 @@ export interface LogDisk {
   readSnapshotFile(name: string): Promise<AsyncIterable<Uint8Array> | null>
   listSnapshotFiles(): Promise<string[]>
   removeSnapshotFile(name: string): Promise<void>
-  /** Returns a number that changes with each reboot of the machine, or 0 if it is unavailable. */
-  machineBootId(): number
   releaseDirectory(): Promise<void>
   /** Deletes all of the log's data. Call `releaseDirectory` first. */
   deleteAllData(): Promise<void>

@@ -7,11 +7,10 @@
 //   store/        the key-value store
 //   snapshots/    snapshot files, with the suffix `.part` while incomplete
 
-import { closeSync, openSync, readFileSync, readSync, writeSync } from 'node:fs'
+import { closeSync, openSync, readSync, writeSync } from 'node:fs'
 import { mkdir, open, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { crc32 } from 'node:zlib'
 import { createBulkFileWriter, readBulkFileChunks } from './bulk-file.ts'
 import type { KeyValueStore, LogDisk, SnapshotFileWriter } from './disk.ts'
 import { CHECKPOINT_SLOT_BYTES } from './disk.ts'
@@ -144,14 +143,6 @@ class FileDisk implements LogDisk {
 
   async removeSnapshotFile(name: string): Promise<void> {
     await rm(join(this.location, 'snapshots', name), { force: true })
-  }
-
-  machineBootId(): number {
-    try {
-      return crc32(readFileSync('/proc/sys/kernel/random/boot_id'))
-    } catch {
-      return 0
-    }
   }
 
   async releaseDirectory(): Promise<void> {

@@ -16,7 +16,7 @@ export const initializeLog = async (
   const confState = { voters, learners, votersOutgoing: [], learnersNext: [], autoLeave: false }
   const writer = await log.createSnapshot({ index: 1, term: 1, confState }, false)
   const snapshot = await writer.commit()
-  await log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [], snapshot, mustSync: true })
+  await log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [], snapshot })
 }
 
 /** Returns the latest entries, oldest first. Their total size may exceed `maxBytes` by one entry. */

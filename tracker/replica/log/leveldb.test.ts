@@ -51,7 +51,6 @@ const createCrashImages = async (
   await log.append({
     hardState: { term: 1, vote: 1, commit: 0 },
     entries: makeEntries(1, 40, 1, 500),
-    mustSync: true,
   })
   const w = await log.createSnapshot({ index: 10, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   await w.write(Buffer.alloc(3000, 7))
@@ -60,7 +59,6 @@ const createCrashImages = async (
     await log.append({
       hardState: { term: 1, vote: 1, commit: i - 1 },
       entries: makeEntries(i, i, 1, 900),
-      mustSync: true,
     })
   await cp(join(dir, 'live'), join(dir, 'before'), { recursive: true })
   const before = describeLog(log)
@@ -70,7 +68,6 @@ const createCrashImages = async (
   await log.append({
     hardState: { term: 1, vote: 1, commit: 59 },
     entries: makeEntries(60, 64, 1, 700),
-    mustSync: true,
   })
   await cp(join(dir, 'live'), join(dir, 'after'), { recursive: true })
   const after = describeLog(log)

@@ -16,7 +16,7 @@ export type LogLocation = {
   remove(): Promise<void>
 }
 
-export const DEFAULT_LOG_OPTIONS = { group: 0, allowUnsyncedWrites: false }
+export const DEFAULT_LOG_OPTIONS = { group: 0 }
 export const SINGLE_VOTER_CONF_STATE = {
   voters: [1],
   learners: [],
@@ -92,7 +92,7 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
     })
   }
   const put = (log: LogStore, list: readonly Entry[], hardState: LogStore['hardState'] = null) =>
-    log.append({ hardState, entries: list, mustSync: true })
+    log.append({ hardState, entries: list })
 
   withLocation('a new log is empty', async (at) => {
     const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
@@ -324,7 +324,6 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
       hardState,
       entries: makeEntries(101, 102, 4),
       snapshot: record,
-      mustSync: true,
     })
     await own.commit()
     await appended
@@ -344,7 +343,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
     const record = await w.commit()
     assert.equal(log.snapshot, null)
     const hardState = { term: 4, vote: 0, commit: 100 }
-    await log.append({ hardState, entries: makeEntries(101, 102, 4), snapshot: record, mustSync: true })
+    await log.append({ hardState, entries: makeEntries(101, 102, 4), snapshot: record })
     const before = describeLog(log)
     assert.deepEqual([log.firstIndex, log.lastIndex, log.term(100)], [101, 102, 4])
     await log.close()

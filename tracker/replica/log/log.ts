@@ -19,11 +19,6 @@ export type LogWriteBatch = {
    * after it.
    */
   readonly snapshot?: SnapshotRecord | null
-  /**
-   * True if the write must be synced. It is false only with `--fsync interval`, if term and vote are
-   * unchanged.
-   */
-  readonly mustSync: boolean
 }
 
 /** Metadata of a complete snapshot. */
@@ -71,17 +66,10 @@ export interface LogStore {
   readonly writeBatchCountAtOpen: number
   /** Number of the last write batch that is known to be durable. */
   readonly lastSyncedWriteBatch: number
-  /**
-   * True if the machine crashed while running with `--fsync interval`. Acknowledged changes may be missing.
-   */
-  readonly mayHaveLostUnsyncedWrites: boolean
   /** The error of a failed write until the log has recovered, otherwise null. */
   readonly writeFailure: LogWriteFailed | null
 
-  /**
-   * Writes one batch atomically. Resolves when it is durable or, without `mustSync`, handed to the OS. Calls
-   * must not overlap.
-   */
+  /** Writes one batch atomically, and resolves when it is durable. Calls must not overlap. */
   append(batch: LogWriteBatch): Promise<void>
   /**
    * Recovers from a failed write: reopens and verifies the store, then retries the pending write. Rejects if
@@ -115,7 +103,7 @@ export interface LogStore {
   ): Promise<SnapshotWriter>
   /** Yields the chunks in order, each valid only until the next is read. */
   readSnapshot(record: SnapshotRecord): AsyncIterable<Uint8Array>
-  /** Makes all unsynced writes durable. */
+  /** Syncs the checkpoint file. */
   flush(): Promise<void>
   close(): Promise<void>
   /** Closes the log and deletes all its data. */

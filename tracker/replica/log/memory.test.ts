@@ -24,9 +24,9 @@ test('a crash while a write batch is being synced keeps either all of the batch 
   for (const kept of [false, true]) {
     const disk = memoryDisk()
     const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
-    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1) })
     disk.simulateWriteLatency = () => new Promise(() => {})
-    void log.append({ hardState: null, entries: makeEntries(6, 9, 1), mustSync: true })
+    void log.append({ hardState: null, entries: makeEntries(6, 9, 1) })
     const again = await openLog(
       disk.crashAndReboot({ unsyncedWriteSurvives: () => kept }),
       DEFAULT_LOG_OPTIONS,
@@ -39,9 +39,9 @@ test('the loss of a synced batch is detected, even if it held only a vote', asyn
   for (const last of [makeEntries(6, 9, 1), []]) {
     const disk = memoryDisk()
     const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
-    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1) })
     const earlier = new Map(disk.valuesByHexKey)
-    await log.append({ hardState: { ...HARD_STATE, vote: 2 }, entries: last, mustSync: true })
+    await log.append({ hardState: { ...HARD_STATE, vote: 2 }, entries: last })
     const next = disk.crashAndReboot()
     next.valuesByHexKey.clear()
     for (const [k, v] of earlier) next.valuesByHexKey.set(k, v)
@@ -55,10 +55,10 @@ test('the loss of a synced batch is detected, even if it held only a vote', asyn
 test('the reappearance of an overwritten entry is detected', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 8, 1), mustSync: true })
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 8, 1) })
   const earlier = new Map(disk.valuesByHexKey)
-  await log.append({ hardState: { ...HARD_STATE, term: 2 }, entries: makeEntries(4, 8, 2), mustSync: true })
-  await log.append({ hardState: null, entries: makeEntries(9, 9, 2), mustSync: true })
+  await log.append({ hardState: { ...HARD_STATE, term: 2 }, entries: makeEntries(4, 8, 2) })
+  await log.append({ hardState: null, entries: makeEntries(9, 9, 2) })
   for (const [key, old] of earlier) {
     const stale = disk.crashAndReboot()
     if (Buffer.compare(stale.valuesByHexKey.get(key)!, old) === 0) continue
@@ -70,7 +70,7 @@ test('the reappearance of an overwritten entry is detected', async () => {
 test('a checkpoint file that lags behind the log is not reported as corruption', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1) })
   const again = await openLog(disk.crashAndReboot({ keepsUnsyncedCheckpoint: false }), DEFAULT_LOG_OPTIONS)
   assert.equal(again.lastIndex, 5)
 })
@@ -79,11 +79,11 @@ test('deleting any stored value or altering any of its bytes is detected', async
   const disk = memoryDisk()
   const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
   await log.setIdentity(Buffer.from('member'))
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1) })
   const w = await log.createSnapshot({ index: 2, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   await w.write(Buffer.from('state'))
   await w.commit()
-  await log.append({ hardState: null, entries: makeEntries(6, 7, 1), mustSync: true })
+  await log.append({ hardState: null, entries: makeEntries(6, 7, 1) })
   for (const key of disk.valuesByHexKey.keys()) {
     const lost = disk.crashAndReboot()
     lost.valuesByHexKey.delete(key)
@@ -104,7 +104,7 @@ test('deleting any stored value or altering any of its bytes is detected', async
 test('a bit flip in a snapshot is detected while reading it', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1) })
   const w = await log.createSnapshot({ index: 5, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   for (let i = 0; i < 3; i++) await w.write(Buffer.alloc(50, i))
   await w.commit()
@@ -124,7 +124,7 @@ test('after a crash at any point of a snapshot, the log opens with the old or th
   for (let stop = 0; stop < 6; stop++) {
     const disk = memoryDisk()
     const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
-    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 9, 1), mustSync: true })
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 9, 1) })
     const before = describeLog(log)
     const steps = async (): Promise<void> => {
       const w = await log.createSnapshot({ index: 7, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
@@ -157,34 +157,6 @@ test('after a crash at any point of a snapshot, the log opens with the old or th
   assert.ok(points.some((p) => p.includes('snapshot 7, first 8')))
 })
 
-test('unsynced batches that reached the disk out of order are detected', async () => {
-  const disk = memoryDisk()
-  const log = await openLog(disk, { group: 0, allowUnsyncedWrites: true })
-  for (let i = 1; i < 5; i++)
-    await log.append({ hardState: HARD_STATE, entries: makeEntries(i, i, 1), mustSync: false })
-  await assert.rejects(
-    openLog(disk.crashAndReboot({ unsyncedWriteSurvives: (i) => i !== 1 }), {
-      group: 0,
-      allowUnsyncedWrites: true,
-    }),
-    LogDamaged,
-  )
-})
-
-test('a log without per-batch fsync detects a machine crash', async () => {
-  const unsynced = { group: 0, allowUnsyncedWrites: true }
-  let disk = memoryDisk()
-  let log = await openLog(disk, unsynced)
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 3, 1), mustSync: false })
-  await log.close()
-  log = await openLog(disk, unsynced)
-  assert.equal(log.mayHaveLostUnsyncedWrites, false)
-  await log.append({ hardState: null, entries: makeEntries(4, 5, 1), mustSync: false })
-  disk = disk.crashAndReboot()
-  log = await openLog(disk, unsynced)
-  assert.equal(log.mayHaveLostUnsyncedWrites, true)
-})
-
 test('the log still opens after repeated crashes before its checkpoint file is first synced', async () => {
   let disk = memoryDisk()
   for (let attempt = 0; attempt < 3; attempt++) {
@@ -196,7 +168,6 @@ test('the log still opens after repeated crashes before its checkpoint file is f
   await (await openLog(disk, DEFAULT_LOG_OPTIONS)).append({
     hardState: HARD_STATE,
     entries: [],
-    mustSync: true,
   })
   disk = disk.crashAndReboot()
   disk.readCheckpointFile = () => null

@@ -50,7 +50,6 @@ class InMemoryDisk implements MemoryDisk {
   private isDirectoryInitialized = false
   private isStoreOpen = false
   private hasCrashed = false
-  private bootCount = 1
 
   constructor(location: string) {
     this.location = location
@@ -110,7 +109,6 @@ class InMemoryDisk implements MemoryDisk {
     this.hasCrashed = true
     const next = new InMemoryDisk(this.location)
     next.isDirectoryInitialized = this.isDirectoryInitialized
-    next.bootCount = this.bootCount + 1
     next.durableValues = new Map(this.durableValues)
     this.unsyncedWrites.forEach((w, i) => {
       if (what.unsyncedWriteSurvives?.(i, this.unsyncedWrites.length) ?? false)
@@ -176,9 +174,6 @@ class InMemoryDisk implements MemoryDisk {
     if (!this.hasCrashed) this.snapshotFilesByName.delete(name)
   }
 
-  machineBootId(): number {
-    return this.bootCount
-  }
   async releaseDirectory(): Promise<void> {
     this.isStoreOpen = false
   }

@@ -167,12 +167,6 @@ export type SyncCheckpoint = {
   readonly term: number
   readonly vote: number
   readonly commitIndex: number
-  /** True if batches may be unsynced (`--fsync interval`). */
-  readonly allowUnsyncedWrites: boolean
-  /** True if this checkpoint was written while the log was being closed normally. */
-  readonly cleanShutdown: boolean
-  /** A number that changes with each reboot of the machine, so that a machine crash can be detected. */
-  readonly machineBootId: number
 }
 
 const CHECKPOINT_MAGIC = 0x4b4d // "MK"
@@ -181,8 +175,6 @@ const CHECKPOINT_BYTES = 64
 export const encodeSyncCheckpoint = (m: SyncCheckpoint): Uint8Array => {
   const b = Buffer.alloc(CHECKPOINT_BYTES)
   b.writeUInt16LE(CHECKPOINT_MAGIC, 0)
-  b.writeUInt16LE((m.allowUnsyncedWrites ? 1 : 0) | (m.cleanShutdown ? 2 : 0), 2)
-  b.writeUInt32LE(m.machineBootId, 4)
   writeUint64(b, 8, m.writeBatchNumber)
   writeUint64(b, 16, m.lastIndex)
   writeUint64(b, 24, m.term)
@@ -209,9 +201,6 @@ export const decodeSyncCheckpoint = (bytes: Uint8Array): SyncCheckpoint | null =
       vote: readUint64(b, 32),
       commitIndex: readUint64(b, 40),
       lastEntryCrc: b.readUInt32LE(48),
-      allowUnsyncedWrites: (b.readUInt16LE(2) & 1) !== 0,
-      cleanShutdown: (b.readUInt16LE(2) & 2) !== 0,
-      machineBootId: b.readUInt32LE(4),
     }
     if (best === null || checkpoint.checkpointSequenceNumber > best.checkpointSequenceNumber)
       best = checkpoint

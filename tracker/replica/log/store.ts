@@ -37,8 +37,6 @@ import { createSnapshotWriter, readSnapshotFileChunks, snapshotFileName } from '
 export type LogOptions = {
   /** ID of the Raft group, which is part of every key. */
   readonly group: number
-  /** True for `--fsync interval`, which allows unsynced write batches. */
-  readonly allowUnsyncedWrites: boolean
 }
 
 /** Maximum number of keys deleted per batch during compaction. */
@@ -76,7 +74,6 @@ class Log implements LogStore {
   private readonly disk: LogDisk
   private readonly options: LogOptions
   private readonly recordKeys: Record<'meta' | 'snapshot' | 'identity' | 'incarnations', Uint8Array>
-  private readonly machineBootId: number
   private store: KeyValueStore
   private meta: LogMetadata
   /** Position of the log's last entry once all queued writes are done. */
@@ -99,7 +96,6 @@ class Log implements LogStore {
   readonly writeBatchCountAtOpen: number
   lastSyncedWriteBatch: number
   writeFailure: LogWriteFailed | null = null
-  readonly mayHaveLostUnsyncedWrites: boolean
 
   constructor(
     disk: LogDisk,
@@ -117,7 +113,6 @@ class Log implements LogStore {
       identity: identityKey(g),
       incarnations: memberStartsKey(g),
     }
-    this.machineBootId = disk.machineBootId()
     this.meta = found.meta
     this.queuedLastPosition = found.meta.lastEntryPosition
     this.entrySizesBytes = found.entrySizesBytes
@@ -128,11 +123,6 @@ class Log implements LogStore {
     this.encodedMemberStarts = found.encodedMemberStarts
     this.writeBatchCountAtOpen = found.meta.writeBatchNumber
     this.lastSyncedWriteBatch = found.syncCheckpoint?.writeBatchNumber ?? 0
-    const checkpoint = found.syncCheckpoint
-    this.mayHaveLostUnsyncedWrites =
-      checkpoint?.allowUnsyncedWrites === true &&
-      !checkpoint.cleanShutdown &&
-      (checkpoint.machineBootId !== this.machineBootId || this.machineBootId === 0)
   }
 
   /**
@@ -196,7 +186,7 @@ class Log implements LogStore {
     return this.enqueueWrite(
       puts,
       deletes,
-      batch.mustSync,
+      true,
       (m) => ({
         ...m,
         hardState: hardState ?? m.hardState,
@@ -341,7 +331,6 @@ class Log implements LogStore {
   }
 
   async flush(): Promise<void> {
-    if (this.options.allowUnsyncedWrites) await this.enqueueWrite([], [], true, (m) => m)
     await this.disk.syncCheckpointFile()
   }
 
@@ -350,10 +339,7 @@ class Log implements LogStore {
     this.closed = true
     if (this.writeFailure === null) {
       await this.enqueueWrite([], [], true, (m) => m).then(
-        async () => {
-          this.writeSyncCheckpoint(true)
-          await this.disk.syncCheckpointFile()
-        },
+        () => this.disk.syncCheckpointFile(),
         () => {},
       )
     }
@@ -462,10 +448,10 @@ class Log implements LogStore {
     await this.store.write(puts, job.deletes, job.mustSync)
     this.meta = next
     job.onWritten()
-    if (job.mustSync) this.writeSyncCheckpoint(false)
+    if (job.mustSync) this.writeSyncCheckpoint()
   }
 
-  private writeSyncCheckpoint(cleanShutdown: boolean): void {
+  private writeSyncCheckpoint(): void {
     const m = this.meta
     this.checkpointSequenceNumber++
     const checkpoint = encodeSyncCheckpoint({
@@ -476,9 +462,6 @@ class Log implements LogStore {
       term: m.hardState.term,
       vote: m.hardState.vote,
       commitIndex: m.hardState.commit,
-      allowUnsyncedWrites: this.options.allowUnsyncedWrites,
-      cleanShutdown,
-      machineBootId: this.machineBootId,
     })
     this.disk.writeCheckpointSlot(this.checkpointSequenceNumber & 1, checkpoint)
     this.lastSyncedWriteBatch = m.writeBatchNumber

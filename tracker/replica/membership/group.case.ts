@@ -108,7 +108,6 @@ export class TestNode {
         log,
         machine: this.membersMachine,
         entrySource,
-        allowUnsyncedWrites: false,
 
         tickMs: TICK_MS,
         electionTicks: 10,

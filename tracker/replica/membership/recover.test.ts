@@ -128,7 +128,7 @@ test('recovery works in the middle of a joint configuration change', async () =>
       { type: 'add-learner', id: 2 },
     ]),
   }
-  await node.log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [jointEntry], mustSync: true })
+  await node.log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [jointEntry] })
   const after = await recoverMember(g, 1)
   assert.deepEqual(after.node.replica.confState.voters, [1])
   assert.deepEqual(
@@ -169,7 +169,7 @@ test('recovery is rejected with advice if the replica has no usable state', asyn
   await initLogForIdentity(removed, identityOf(3, 'r2', MEMBERS))
   const data = encodeConfChange([{ type: 'remove', id: 3 }])
   const entries = [{ index: 2, term: 1, type: ENTRY_CONF_CHANGE_V2, data }]
-  await removed.append({ hardState: null, entries, mustSync: true })
+  await removed.append({ hardState: null, entries })
   assert.match((await recoverAsSoleMember(removed, core, true, 1)).error!, /was removed from the cluster/)
 })
 

@@ -66,7 +66,6 @@ export const recoverAsSoleMember = async (
   await log.append({
     hardState: { term, vote: id, commit: last },
     entries: entries.map((e) => ({ ...e, term })),
-    mustSync: true,
   })
   // Clear the recorded starts of other members and any stored rejection of this replica, because both belong
   // to the old cluster.

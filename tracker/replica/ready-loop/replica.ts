@@ -49,8 +49,6 @@ export type ReplicaOptions = {
   readonly tickMs: number
   readonly electionTicks: number
   readonly heartbeatTicks: number
-  /** True for `--fsync interval`: batches that only append entries are not synced. */
-  readonly allowUnsyncedWrites: boolean
   readonly snapshotThresholdLogBytes: number
 }
 
@@ -256,12 +254,9 @@ export class Replica {
 
   private startPersistingIfNeeded(ready: Ready): boolean {
     if (!ready.mustSync && ready.entries.length === 0) return false
-    const { entries, hardState } = ready
-    const old = this.options.log.hardState
-    const voted = hardState !== null && (hardState.term !== old?.term || hardState.vote !== old.vote)
+    const { entries } = ready
     const snapshot = ready.snapshot === null ? null : this.beginInstallingSnapshot(ready.snapshot.index)
-    const mustSync = !this.options.allowUnsyncedWrites || voted || snapshot !== null
-    this.pendingLogWrite = this.options.log.append({ hardState: this.hardState, entries, snapshot, mustSync })
+    this.pendingLogWrite = this.options.log.append({ hardState: this.hardState, entries, snapshot })
     if (snapshot !== null)
       this.pendingLogWrite = this.pendingLogWrite.then(() => this.restoreFromReceivedSnapshot())
     this.writeInProgress = true

@@ -287,7 +287,6 @@ export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
     hardState: { term: 1, vote: 0, commit: header.index },
     entries: [],
     snapshot,
-    mustSync: true,
   })
   await log.setIdentity(encodeIdentity(identity))
   return identity

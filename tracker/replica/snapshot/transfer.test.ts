@@ -114,7 +114,7 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
     const dir = await mkdtemp(join(tmpdir(), 'skep-transfer-'))
     try {
       const w = newTransferFixture(await memoryLog(), await openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS))
-      await w.receiverLog.append({ hardState: { term: 1, vote: 1, commit: 0 }, entries: [], mustSync: true })
+      await w.receiverLog.append({ hardState: { term: 1, vote: 1, commit: 0 }, entries: [] })
       const record = await writeSnapshotToLog(w.senderLog, 9, makeDistinctChunks(20, 200))
       w.sender.queueSnapshotTransfer(2, encodeMsgSnap(record, 1))
       w.pendingFaults.push(...Array.from({ length: 1 + stop }, (): PartFault => 'ok'), 'break')
@@ -136,7 +136,6 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
         hardState: { term: 1, vote: 1, commit: 9 },
         entries: [],
         snapshot,
-        mustSync: true,
       })
       await w.receiverLog.close()
       const again = await openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS)

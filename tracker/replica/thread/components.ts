@@ -207,7 +207,6 @@ function createRaftMember(
         onSnapshotMessage: (from, m) => parts().snapshotTransfers?.onSnapshotMessage(from, m),
       },
       requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
-      allowUnsyncedWrites: options.fsync === 'interval',
       snapshotThresholdLogBytes: options.snapshotThresholdLogBytes,
       isFirstStart: incarnation === 1,
       clusterVersion: () => swarmTable.clusterVersion,

@@ -82,7 +82,6 @@ export const startTestReplica = async (
   const handle = await openReplica({
     dataDir: dir,
     name: 'r0',
-    fsync: 'always',
     memoryBytes: SWARM_TABLE_MEMORY_BYTES,
     storesPeerDetails: false,
     bootstrapSettings: DEFAULT_SETTINGS,

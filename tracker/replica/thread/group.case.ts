@@ -46,7 +46,6 @@ export class TestCluster {
     const handle = await openReplica({
       dataDir,
       name: `r${i}`,
-      fsync: 'always',
       memoryBytes: SWARM_TABLE_MEMORY_BYTES,
       storesPeerDetails: false,
       bootstrapSettings: DEFAULT_SETTINGS,

@@ -17,9 +17,7 @@ import { ReplicaShutdown } from './shutdown.ts'
 import { Sleeper } from './sleeper.ts'
 import type { MainLoopState } from './status.ts'
 
-/**
- * Interval between syncs of the log's checkpoint file and, with `--fsync interval`, of the log itself.
- */
+/** Interval between syncs of the log's checkpoint file. */
 const LOG_FLUSH_INTERVAL_MS = 1000
 /** Interval between checks for changes that were not committed in time. */
 const COMMIT_TIMEOUT_CHECK_INTERVAL_MS = 100

@@ -32,7 +32,6 @@ const startNamedReplica = async (
   const handle = await openReplica({
     dataDir: join(dir, name),
     name,
-    fsync: 'always',
     memoryBytes: SWARM_TABLE_MEMORY_BYTES,
     storesPeerDetails: false,
     bootstrapSettings: DEFAULT_SETTINGS,

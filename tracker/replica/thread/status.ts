@@ -64,7 +64,6 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     serving: sharedReplicaState.state === SERVING && member.canServeReads(nowMs),
     leaseRemainingMs: Math.max(0, member.leaseUntilMs - nowMs),
     isRejectingWrites: member.lacksWritableMajority,
-    hadUncleanShutdown: log.mayHaveLostUnsyncedWrites,
     busyLoopIterationCount: replica.processedReadyCount,
     logSyncCount: replica.logWriteCount,
     logSyncDurationsMs: loopStats.syncMs,
@@ -78,7 +77,6 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     incarnation: parts.incarnation,
     clusterTimeMs: parts.swarmStateMachine.timeMs,
     raftCoreMemoryBytes: parts.raftCore.size(),
-    fsync: options.fsync,
     consistency: options.consistency ?? 'committed',
   }
 }

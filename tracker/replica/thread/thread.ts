@@ -53,7 +53,6 @@ const main = async (): Promise<void> => {
   const diskDelayInjector = new InjectedDiskDelay()
   const log = await openLog(withDiskDelay(levelDbDisk(join(options.dataDir, 'replica')), diskDelayInjector), {
     group: 0,
-    allowUnsyncedWrites: options.fsync === 'interval',
   })
   throwIfStopped()
   const { identity, network } = await establishIdentity(log)

@@ -320,8 +320,6 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
     warnings.push('disk writes are failing on a majority of the voters: changes are rejected')
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
-  if (status.hadUncleanShutdown)
-    warnings.push('unclean shutdown with --fsync interval: the latest changes may be missing')
   for (const [label, used, capacity] of [
     ['torrents', table.torrentCount, table.torrentsCapacity],
     ['IPv4 peers', table.ipv4PeerCount, table.ipv4PeerCapacity],

@@ -40,7 +40,6 @@ const runRandomLogWrites = async (log: LogStore, clock: VirtualClock, random: Ra
       await log.append({
         hardState,
         entries: makeEntries(from, written, 1, random.below(2000)),
-        mustSync: true,
       })
       promised = written
       if (!random.chance(0.2) || promised <= (log.snapshot?.index ?? 0)) continue
@@ -105,7 +104,6 @@ test("the log's format file, left unsynced by a killed process, is synced by the
   const appending = log.append({
     hardState: { term: 1, vote: 1, commit: 0 },
     entries: makeEntries(1, 2, 1, 10),
-    mustSync: true,
   })
   while (clock.runNextEvent()) await flushMicrotasks()
   await appending

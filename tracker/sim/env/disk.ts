@@ -54,7 +54,6 @@ export const simulatedLogDisk = (disk: VirtualDisk, location: string): LogDisk =
         .filter((name) => name.startsWith(BLOB_DIRECTORY))
         .map((name) => name.slice(BLOB_DIRECTORY.length)),
     removeSnapshotFile: async (name) => disk.remove(BLOB_DIRECTORY + name),
-    machineBootId: () => disk.boot,
     releaseDirectory: async () => {
       open = false
     },

@@ -186,10 +186,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   private async run(): Promise<void> {
     const { environment, network, swarmStateMachine } = this
     environment.sharedServingState.setState(STARTING)
-    const log = logWithInjectedBug(
-      environment.injectedBug,
-      await openLog(environment.disk, { group: 0, allowUnsyncedWrites: false }),
-    )
+    const log = logWithInjectedBug(environment.injectedBug, await openLog(environment.disk, { group: 0 }))
     this.log = log
     this.bootstrap = createBootstrapFlowForNode(
       environment,
@@ -329,7 +326,6 @@ class SimulatedMember implements SimulatedMemberProcess {
         keepaliveMs: KEEPALIVE_INTERVAL_MS,
         requestTimeoutMs:
           environment.injectedBug === 'resends-expired-changes' ? Infinity : REQUEST_TIMEOUT_MS,
-        allowUnsyncedWrites: false,
         snapshotThresholdLogBytes: environment.snapshotLogBytes,
         transfersToHighestPriority: environment.preferHighest,
         isFirstStart: incarnation === 1 || environment.injectedBug === 'votes-after-restart',

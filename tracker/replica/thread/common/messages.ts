@@ -21,7 +21,6 @@ export type ReplicaOptions = {
   readonly name: string
   /** The member number shown to users (`--id`). If null or absent, it is derived from the name. */
   readonly id?: number | null
-  readonly fsync: 'always' | 'interval'
   /**
    * Memory for the swarm table (`--memory`). It sets a new cluster's capacity. A replica fails to start with
    * less than its cluster had at bootstrap.
@@ -202,8 +201,6 @@ export type ReplicaStatus = {
   readonly leaseRemainingMs: number
   /** True if changes are rejected because no majority can write to disk. */
   readonly isRejectingWrites: boolean
-  /** True if the machine crashed since the last clean stop while running with `--fsync interval`. */
-  readonly hadUncleanShutdown: boolean
   /**
    * Number of iterations of the replica's main loop that did work.
    */
@@ -248,7 +245,6 @@ export type ReplicaStatus = {
   readonly clusterTimeMs: number
   /** Size of the Raft core's WebAssembly memory. */
   readonly raftCoreMemoryBytes: number
-  readonly fsync: string
   readonly consistency: 'committed' | 'relaxed'
 }
 
