@@ -9,7 +9,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodeDht, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
-import { openDht } from './discovery/dht/dht.ts'
+import { Dht } from './discovery/dht/dht.ts'
 import { startFakeTracker } from './discovery/trackers/sim/tracker.ts'
 import { DIRECT_NETWORK } from './network/network.ts'
 import { UdpPort } from './network/udp-port.ts'
@@ -20,7 +20,7 @@ const LOOPBACK_ADDRESS = '127.0.0.1'
 test('downloads a trackerless magnet link, also after a restart with an unreachable bootstrap node', async (t) => {
   const udpPort = new UdpPort(DIRECT_NETWORK, LOOPBACK_ADDRESS, 0)
   t.after(() => udpPort.close())
-  const bootstrapNode = openDht({
+  const bootstrapNode = new Dht({
     network: DIRECT_NETWORK,
     udpPort,
     bootstrapHostPorts: [],

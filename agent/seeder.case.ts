@@ -64,7 +64,7 @@ type SeededTorrent = {
 }
 
 export class Seeder {
-  private readonly torrentsByInfoHash = new Map<string, SeededTorrent>()
+  private readonly torrents = new Map<string, SeededTorrent>()
   private readonly sockets = new Set<Socket>()
   private readonly server = createServer({ noDelay: true }, (socket) => this.servePeerConnection(socket))
 
@@ -81,20 +81,20 @@ export class Seeder {
 
   /** Makes the first `pieces` pieces available, also to peers that are already connected. */
   offerPieces({ infoHash, data }: TestTorrent, pieces = Number.POSITIVE_INFINITY): void {
-    const swarm = this.torrentsByInfoHash.get(infoHash) ?? {
+    const swarm = this.torrents.get(infoHash) ?? {
       data,
       sockets: new Set(),
       offeredPieceCount: 0,
       sentBytes: 0,
     }
-    this.torrentsByInfoHash.set(infoHash, swarm)
+    this.torrents.set(infoHash, swarm)
     for (; swarm.offeredPieceCount < Math.min(pieces, data.length / PIECE_BYTES); swarm.offeredPieceCount++)
       for (const socket of swarm.sockets) socket.write(encodePeerMessage(HAVE, [swarm.offeredPieceCount]))
   }
 
   /** Returns the payload bytes uploaded for a torrent. */
   sentBytes({ infoHash }: TestTorrent): number {
-    return this.torrentsByInfoHash.get(infoHash)?.sentBytes ?? 0
+    return this.torrents.get(infoHash)?.sentBytes ?? 0
   }
 
   close(): void {
@@ -115,7 +115,7 @@ export class Seeder {
       input = Buffer.concat([input, chunk])
       if (swarm === undefined) {
         if (input.length < HANDSHAKE_BYTES) return
-        swarm = this.torrentsByInfoHash.get(input.toString('hex', 28, 48))
+        swarm = this.torrents.get(input.toString('hex', 28, 48))
         if (swarm === undefined) return void socket.destroy()
         swarm.sockets.add(socket)
         const handshake = Buffer.from(input.subarray(0, HANDSHAKE_BYTES)).fill(0, 20, 28).fill('s', 48)

@@ -74,7 +74,7 @@ test('stores the name, trackers and web seeds, and maps a renamed torrent to its
   const shares: number[] = []
   const {
     metainfo,
-    customPathsByFileIndex,
+    customPaths,
     seedDirectory: from,
   } = await createTestTorrent({
     path: join(folder, 'made/b'),
@@ -90,7 +90,7 @@ test('stores the name, trackers and web seeds, and maps a renamed torrent to its
   assert.equal(shares.at(-1), 1)
   assert.equal(from, join(folder, 'made'))
   assert.deepEqual(
-    [...customPathsByFileIndex].map(([file, path]) => [metainfo.files[file]!.path.join('/'), path]),
+    Object.entries(customPaths).map(([file, path]) => [metainfo.files[Number(file)]!.path.join('/'), path]),
     [
       ['c/y', 'b/c/y'],
       ['empty', 'b/empty'],

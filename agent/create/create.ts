@@ -55,7 +55,7 @@ export type CreatedTorrent = {
    * Paths relative to the seed directory, by file index, for files that are not at their default path. They
    * are used as they are, without sanitizing.
    */
-  readonly customPathsByFileIndex: ReadonlyMap<number, string>
+  readonly customPaths: Readonly<Record<number, string>>
   /** Number of skipped entries, such as hidden files and links. */
   readonly skippedEntryCount: number
 }
@@ -114,7 +114,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   const dataFiles = [...metainfo.files.keys()].filter((file) => !metainfo.files[file]!.padding)
   const defaults = await preferredFilePaths(metainfo, dirname(path))
   const sourceByFile = dataFiles.map((file, i) => [file, sourcePaths[i]!] as const)
-  const customPathsByFileIndex = new Map(
+  const customPaths = Object.fromEntries(
     sourceByFile.filter(([file, sourcePath]) => defaults[file] !== sourcePath),
   )
   return {
@@ -122,7 +122,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
     torrentFileBytes,
     metainfo,
     seedDirectory: dirname(path),
-    customPathsByFileIndex,
+    customPaths,
     skippedEntryCount: sources.skippedEntryCount,
   }
 }
@@ -175,13 +175,12 @@ async function hashAllPieces(
     role: 'published',
   }))
   const lastKnownFileStats = await statRegularFiles(files.map((_, file) => ledger.pathOf(file)))
-  const guard = new FileGuard({
+  const guard = new FileGuard(
     ledger,
-    registry: new LedgerRegistry(),
-    fileHandleCache,
-    downloadDirDeviceAndInode: '',
+    { registry: new LedgerRegistry(), fileHandleCache },
+    '',
     lastKnownFileStats,
-  })
+  )
   const folder = new TorrentFileSet(layout, { fileHandleCache, preallocate: null }, guard)
   let [done, reported] = [0, 0]
   let unread = -1

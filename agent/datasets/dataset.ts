@@ -14,8 +14,7 @@ import { CommandError } from '../api/auth/command-error.ts'
 import { createTorrent } from '../create/create.ts'
 import { OriginError } from '../create/download.ts'
 import { INTERNAL_ORIGIN_HINT } from '../discovery/dataset-access.ts'
-import type { SessionContext } from '../session/context.ts'
-import { DEFAULT_ADD_OPTIONS, type Session } from '../session/session.ts'
+import type { Session } from '../session/session.ts'
 import { readTorrent, type TorrentSource } from '../session/sources.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
@@ -29,12 +28,6 @@ const VISIBLE_FILES_CHECK_INTERVAL_MS = 60_000
 
 /** `history` lists the versions that were current on this agent, the most recent first. */
 export type SavedDataset = { readonly spec: DatasetSpec; readonly history: readonly string[] }
-
-export type DatasetContext = {
-  readonly datasetDir: string
-  readonly session: Session
-  readonly services: SessionContext
-}
 
 type Fetch = { -readonly [K in keyof DatasetFetchRow]: DatasetFetchRow[K] } & {
   readonly aborter: AbortController
@@ -56,7 +49,7 @@ export class Dataset {
   isRemoved = false
   private spec: DatasetSpec
   private history: readonly string[]
-  private readonly context: DatasetContext
+  private readonly session: Session
   private readonly files: DatasetFiles
   /** The .torrent file of `spec.infoHash`, until the session has it. */
   private pendingTorrent: TorrentSource | null = null
@@ -74,11 +67,11 @@ export class Dataset {
   private visible: { readonly infoHash: string; readonly checkedAtMs: number } | null = null
   private failure: (DatasetFailure & { readonly atMs: number }) | null = null
 
-  constructor({ spec, history }: SavedDataset, context: DatasetContext) {
+  constructor({ spec, history }: SavedDataset, session: Session, datasetDir: string) {
     this.spec = { ...spec, fetchId: null }
     this.history = history
-    this.context = context
-    this.files = new DatasetFiles(context.datasetDir, spec.name)
+    this.session = session
+    this.files = new DatasetFiles(datasetDir, spec.name)
     this.fetchesEnded = removeTree(this.fetchDir).catch(() => {})
   }
 
@@ -87,7 +80,7 @@ export class Dataset {
   }
 
   private versionOf(infoHash: string | null): TorrentHandle | undefined {
-    const torrent = this.context.session.torrentsByInfoHash.get(infoHash ?? '')
+    const torrent = this.session.torrents.get(infoHash ?? '')
     return torrent?.record.datasetRole === 'version' ? torrent : undefined
   }
 
@@ -164,7 +157,7 @@ export class Dataset {
         () => null,
         (error: Error) => {
           if (error.message !== this.failure?.message)
-            this.context.services.log.warn(
+            this.session.context.log.warn(
               { dataset: this.spec.name, reason: error.message },
               'dataset failed',
             )
@@ -197,7 +190,7 @@ export class Dataset {
     this.pendingTorrent = null
     const { state, problem } = version.toStatusRow()
     if (state === 'downloading' || state === 'failed') this.visible = null
-    if (state === 'paused') await this.context.session.resume([version])
+    if (state === 'paused') await this.session.resume([version])
     if (state === 'failed') {
       // Start again from the files that are intact. The operator sends the .torrent file again.
       await this.dropVersion(infoHash)
@@ -211,7 +204,7 @@ export class Dataset {
     await this.files.createDirectories()
     await this.files.showVersion(infoHash, await storedFilesOf(version))
     if (this.history[0] !== infoHash)
-      this.context.services.log.info({ dataset: spec.name, infoHash }, 'dataset version is ready')
+      this.session.context.log.info({ dataset: spec.name, infoHash }, 'dataset version is ready')
     this.history = [infoHash, ...this.history.filter((other) => other !== infoHash)]
     await this.cleanUpAndSave()
     this.visible = { infoHash, checkedAtMs: performance.now() }
@@ -229,18 +222,13 @@ export class Dataset {
   }
 
   private async startDownload(infoHash: string, torrent: TorrentSource): Promise<void> {
-    const { session } = this.context
-    if (session.torrentsByInfoHash.has(infoHash))
+    const { session } = this
+    if (session.torrents.has(infoHash))
       throw new Error(`the torrent ${infoHash} was added to this agent by hand; remove it`)
     await this.files.createDirectories()
     const known = (await Promise.all(this.completeVersions.map(storedFilesOf))).flat()
     const folder = await this.files.prepareVersion(infoHash, torrent.file!.contents, known)
-    await session.add(torrent, {
-      ...DEFAULT_ADD_OPTIONS,
-      folder,
-      overwrite: true,
-      initialFields: { datasetRole: 'version' },
-    })
+    await session.add(torrent, { folder, overwrite: true, datasetRole: 'version' })
   }
 
   /** Deletes the versions that are no longer needed and saves the state, if that has changed. */
@@ -258,7 +246,7 @@ export class Dataset {
   }
 
   private async dropVersionsExcept(keep: readonly (string | null | undefined)[]): Promise<void> {
-    const inSession = [...this.context.session.torrentsByInfoHash.values()]
+    const inSession = [...this.session.torrents.values()]
       .filter(({ record }) => record.datasetRole === 'version' && record.name === this.files.torrentName)
       .map(({ record }) => record.infoHash)
     for (const infoHash of new Set([...inSession, ...(await this.files.listStoredVersions())]))
@@ -268,7 +256,7 @@ export class Dataset {
   /** Removes a version from the session and the store. Its visible files stay. */
   private async dropVersion(infoHash: string): Promise<void> {
     const version = this.versionOf(infoHash)
-    if (version !== undefined) await this.context.session.remove([version], false)
+    if (version !== undefined) await this.session.remove([version], false)
     await removeTree(join(this.files.storeDir, infoHash))
   }
 
@@ -277,7 +265,7 @@ export class Dataset {
     await this.files.remove(this.spec.retainFiles)
     this.isRemoved = true
     const { name: dataset, retainFiles } = this.spec
-    this.context.services.log.info({ dataset, retainFiles }, 'dataset removed')
+    this.session.context.log.info({ dataset, retainFiles }, 'dataset removed')
   }
 
   private startFetch(source: DatasetSource): Fetch {
@@ -287,26 +275,25 @@ export class Dataset {
       await removeTree(this.fetchDir).catch(() => {})
       if (failure === null || fetch.aborter.signal.aborted) return
       fetch.failure = failure
-      this.context.services.log.warn({ dataset: this.spec.name, reason: failure.message }, 'fetch failed')
+      this.session.context.log.warn({ dataset: this.spec.name, reason: failure.message }, 'fetch failed')
     })
     return fetch
   }
 
   private async fetchAndPublish(source: DatasetSource, fetch: Fetch): Promise<void> {
-    const { session, services } = this.context
+    const { session } = this
     const { signal } = fetch.aborter
     const path = join(this.fetchDir, 'version', this.files.torrentName)
     signal.throwIfAborted()
     await this.files.createDirectories()
     const comment = await fetchSource(source, path, {
       session,
-      services,
       versions: this.completeVersions,
       signal,
-      onOriginBytes: (count) => void (fetch.originBytes += count),
+      onBytes: (count) => void (fetch.originBytes += count),
     })
     const hashingStartedAtMs = Date.now()
-    const { hashPool } = services.peerManager.disk
+    const { hashPool } = session.context.peerManager.disk
     const fields = { version: 'hybrid', private: true, includeHiddenFiles: true, comment } as const
     const created = await createTorrent({ ...fields, path, hashPool, signal })
     if (!created.ok) throw new OriginError('InvalidSource', created.reason.replace(path, 'the source'))
@@ -318,14 +305,16 @@ export class Dataset {
         const folder = join(this.files.storeDir, infoHash)
         await this.dropVersion(infoHash)
         await rename(created.seedDirectory, folder)
-        await session.add(readTorrent(created.torrentFileBytes), {
-          ...DEFAULT_ADD_OPTIONS,
-          folder,
-          isCreatedFromLocalFiles: true,
-          customPathsByFileIndex: Object.fromEntries(created.customPathsByFileIndex),
-          hashingStartedAtMs,
-          initialFields: { datasetRole: 'version' },
-        })
+        await session.add(
+          readTorrent(created.torrentFileBytes),
+          {
+            folder,
+            published: true,
+            customPaths: created.customPaths,
+            datasetRole: 'version',
+          },
+          { hashingStartedAtMs },
+        )
         await this.versionOf(infoHash)?.startOrStopAsConfigured()
       }
       fetch.infoHash = infoHash

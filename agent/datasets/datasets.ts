@@ -10,8 +10,9 @@ import {
 } from '@skep/wire/agent/datasets.ts'
 import * as v from 'valibot'
 import { CommandError } from '../api/auth/command-error.ts'
+import type { Session } from '../session/session.ts'
 import { readFileIfExists } from '../storage/fs/state-files.ts'
-import { Dataset, type DatasetContext, STATE_FILE_NAME } from './dataset.ts'
+import { Dataset, STATE_FILE_NAME } from './dataset.ts'
 import { listNames, STORE_DIR_NAME } from './files.ts'
 
 const RECONCILE_INTERVAL_MS = 500
@@ -23,18 +24,20 @@ const stateFileSchema = v.pipe(
 )
 
 export class Datasets {
-  private readonly context: DatasetContext
+  private readonly session: Session
+  private readonly datasetDir: string
   private readonly datasetsByName = new Map<string, Dataset>()
   private timer: NodeJS.Timeout | undefined
 
-  constructor(context: DatasetContext) {
-    this.context = context
+  constructor(session: Session, datasetDir: string) {
+    this.session = session
+    this.datasetDir = datasetDir
   }
 
   /** Loads the saved datasets and continues their work. A fetch does not survive a restart. */
   async start(): Promise<void> {
-    const { datasetDir, session, services } = this.context
-    const torrents = [...session.torrentsByInfoHash.values()]
+    const { datasetDir, session } = this
+    const torrents = [...session.torrents.values()]
     await session.remove(
       torrents.filter(({ record }) => record.datasetRole === 'source'),
       false,
@@ -43,8 +46,8 @@ export class Datasets {
       const path = join(datasetDir, STORE_DIR_NAME, name, STATE_FILE_NAME)
       const saved = v.safeParse(stateFileSchema, String(await readFileIfExists(path).catch(() => null)))
       if (saved.success)
-        this.datasetsByName.set(saved.output.spec.name, new Dataset(saved.output, this.context))
-      else services.log.warn({ path }, 'cannot load a dataset')
+        this.datasetsByName.set(saved.output.spec.name, new Dataset(saved.output, session, datasetDir))
+      else session.context.log.warn({ path }, 'cannot load a dataset')
     }
     this.timer = setInterval(() => {
       for (const dataset of this.datasetsByName.values()) dataset.reconcile()
@@ -69,7 +72,7 @@ export class Datasets {
   runCommand(command: Extract<Command, { command: `dataset${string}` }>): DatasetList | null {
     this.forgetRemovedDatasets()
     if (command.command === 'datasets') {
-      if (command.peers !== undefined) this.context.services.datasetAccess.setClusterPeers(command.peers)
+      if (command.peers !== undefined) this.session.context.datasetAccess.setClusterPeers(command.peers)
       return { datasets: this.listRows() }
     }
     const known = this.datasetsByName.get(command.name)
@@ -81,7 +84,7 @@ export class Datasets {
       throw new CommandError('busy', `the limit of ${MAX_DATASETS} datasets is reached; delete some first`)
     const { name, infoHash, keepVersions, retainFiles, fetchId, torrent, source } = command
     const spec = { name, infoHash, keepVersions, retainFiles, fetchId }
-    const dataset = known ?? new Dataset({ spec, history: [] }, this.context)
+    const dataset = known ?? new Dataset({ spec, history: [] }, this.session, this.datasetDir)
     dataset.set(spec, torrent, source)
     this.datasetsByName.set(name, dataset)
     return null

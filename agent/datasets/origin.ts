@@ -12,13 +12,8 @@ import * as v from 'valibot'
 import { downloadFile, OriginError } from '../create/download.ts'
 import { hostPortOf } from '../discovery/address-policy.ts'
 import type { SessionContext } from '../session/context.ts'
-import { DEFAULT_ADD_OPTIONS, type Session } from '../session/session.ts'
-import {
-  parseMagnetLink,
-  readTorrent,
-  STORED_TORRENT_PARSE_LIMITS,
-  type TorrentSource,
-} from '../session/sources.ts'
+import type { Session } from '../session/session.ts'
+import { resolveTorrentSource, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from '../session/sources.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { storedFilesOf } from './files.ts'
@@ -40,11 +35,10 @@ type KnownFile = Manifest[number] & { readonly storedAt: string }
 
 export type FetchContext = {
   readonly session: Session
-  readonly services: Pick<SessionContext, 'datasetAccess' | 'userAgent'>
   /** The complete versions of the dataset on this agent. */
   readonly versions: readonly TorrentHandle[]
   readonly signal: AbortSignal
-  readonly onOriginBytes: (count: number) => void
+  readonly onBytes: (count: number) => void
 }
 
 /**
@@ -58,18 +52,14 @@ export async function fetchSource(
 ): Promise<string> {
   await makeFolder(dirname(target))
   if (source.kind === 'urls') return JSON.stringify(await fetchUrls(source, target, context))
-  const found =
-    source.kind === 'magnet'
-      ? parseMagnetLink(source.magnet)
-      : readTorrent(Uint8Array.fromBase64(source.torrent))
-  await fetchTorrent(found, target, context)
+  await fetchTorrent(await resolveTorrentSource(source, context.session.context), target, context)
   return ''
 }
 
 async function fetchUrls(
   { files, authorization }: Extract<DatasetSource, { kind: 'urls' }>,
   target: string,
-  { services, versions, signal, onOriginBytes }: FetchContext,
+  { session, versions, signal, onBytes }: FetchContext,
 ): Promise<Manifest> {
   const known = (await Promise.all(versions.map(knownFilesOf))).flat()
   const manifest: Manifest = []
@@ -83,13 +73,13 @@ async function fetchUrls(
       sha256 !== undefined && previous !== undefined
         ? null
         : await downloadFile(url, file, {
-            addressPolicy: services.datasetAccess.originPolicy,
-            userAgent: services.userAgent,
+            addressPolicy: session.context.datasetAccess.originPolicy,
+            userAgent: session.context.userAgent,
             authorization,
             sha256,
             knownEtag: previous?.etag,
             signal,
-            onBytes: onOriginBytes,
+            onBytes,
           }).catch((error: Error) => {
             throw error instanceof OriginError
               ? new OriginError(error.reason, `${path}: ${error.message}`)
@@ -120,20 +110,23 @@ async function knownFilesOf(version: TorrentHandle): Promise<KnownFile[]> {
 
 /** Downloads an external torrent, moves its files to `target` and leaves its swarm. */
 async function fetchTorrent(found: TorrentSource, target: string, context: FetchContext): Promise<void> {
-  const { session, services, signal, onOriginBytes } = context
+  const { session, signal, onBytes } = context
   if (session.findByInfoHashes(found).length > 0)
     throw new OriginError('InvalidSource', 'this agent already has the source torrent for another purpose')
-  const { source, internalTrackers } = await restrictToAllowedOrigins(found, services)
+  const { source, internalTrackers } = await restrictToAllowedOrigins(found, session.context)
   const folder = join(dirname(target), 'source')
-  const options = { folder, trackers: internalTrackers, initialFields: { datasetRole: 'source' } } as const
-  const { infoHash } = await session.add(source, { ...DEFAULT_ADD_OPTIONS, ...options })
-  const torrent = session.requireTorrents([infoHash])[0]!
+  const { infoHash } = await session.add(source, {
+    folder,
+    trackers: internalTrackers,
+    datasetRole: 'source',
+  })
+  const torrent = session.requireTorrent(infoHash)
   try {
     for (let [countedBytes, lastProgressMs] = [0, performance.now()]; ; ) {
       const { state, problem, downloadedBytes } = torrent.toStatusRow()
       if (problem !== null) throw new Error(problem)
       if (downloadedBytes > countedBytes || state === 'checking') lastProgressMs = performance.now()
-      onOriginBytes(downloadedBytes - countedBytes)
+      onBytes(downloadedBytes - countedBytes)
       countedBytes = downloadedBytes
       if (state === 'seeding') break
       if (performance.now() - lastProgressMs > SWARM_IDLE_TIMEOUT_MS)
@@ -157,7 +150,7 @@ async function fetchTorrent(found: TorrentSource, target: string, context: Fetch
  */
 async function restrictToAllowedOrigins(
   found: TorrentSource,
-  { datasetAccess }: FetchContext['services'],
+  { datasetAccess }: SessionContext,
 ): Promise<{ source: TorrentSource; internalTrackers: string[] }> {
   const [tiers, internalTrackers]: [string[][], string[]] = [[], []]
   for (const url of found.tiers.flat()) {

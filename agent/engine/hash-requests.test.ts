@@ -56,7 +56,7 @@ for (const version of ['v2', 'hybrid'] as const)
       await peers.openTorrent({
         ...common,
         folder: pathOf(name),
-        isCreatedFromLocalFiles: true,
+        published: true,
         hashingStartedAtMs: Date.now() + 1000,
         events: { onComplete: () => {} },
       })
@@ -103,7 +103,7 @@ test('responds with the v2 info-hash to a v1 handshake for a hybrid torrent that
     infoHashes,
     contents: created.metainfo,
     folder,
-    isCreatedFromLocalFiles: true,
+    published: true,
     events: { onComplete() {} },
   })
   for (const v2 of [false, true]) {

@@ -10,6 +10,7 @@ import {
   ConnectionManager,
   type EncryptionPolicy,
 } from '../peer/connection-manager.ts'
+import type { LocalIdentity } from '../peer/extensions.ts'
 import { TokenBucket } from '../peer/rate-limit.ts'
 import { SendScheduler } from '../peer/write-scheduler.ts'
 import type { SharedDiskResources } from '../storage/io/disk.ts'
@@ -59,14 +60,21 @@ function addTorrentToTotals(totals: TransferTotals, { torrent }: TorrentRun): vo
   totals.bannedPeerCount += torrent.anomalyCounts.banned
 }
 
-export class PeerManager {
+export class PeerManager implements SharedTorrentResources {
   readonly connectionManager: ConnectionManager
-  private readonly sharedResources: SharedTorrentResources
+  readonly disk: SharedDiskResources
+  readonly sendScheduler = new SendScheduler()
+  readonly globalDownloadBucket = new TokenBucket()
+  readonly globalUploadBucket = new TokenBucket()
+  readonly localIdentity: LocalIdentity
+  readonly torrentLimits: TorrentLimits
+  /** If set, torrents that are opened from now on exchange DHT `port` messages (BEP 5) with their peers. */
+  dht: DhtNode | null = null
   private readonly torrentRuns = new Set<TorrentRun>()
   private readonly totalsOfClosedTorrents = zeroTransferTotals()
   private readonly metadataDownloads = new Set<MetadataDownload>()
   private readonly tickTimer: NodeJS.Timeout
-  private listenHost = '::'
+  private readonly listenHost: string
 
   constructor(options: PeerManagerOptions) {
     this.connectionManager = new ConnectionManager(
@@ -74,23 +82,17 @@ export class PeerManager {
       options.encryption,
       options.network,
     )
+    this.listenHost = options.listenHost ?? '::'
     const { agentName = '', version = '' } = options
-    this.sharedResources = {
-      disk: options.disk,
-      connectionManager: this.connectionManager,
-      sendScheduler: new SendScheduler(),
-      globalDownloadBucket: new TokenBucket(),
-      globalUploadBucket: new TokenBucket(),
-      localIdentity: {
-        peerId: Buffer.concat([Buffer.from(peerIdPrefix(version), 'latin1'), randomBytes(12)]),
-        clientVersion: `Skep ${version}`.trim(),
-        agentName,
-        listenPort: 0,
-        hasUtp: false,
-        network: options.network ?? DIRECT_NETWORK,
-      },
-      torrentLimits: options.torrentLimits ?? {},
-      dht: null,
+    this.disk = options.disk
+    this.torrentLimits = options.torrentLimits ?? {}
+    this.localIdentity = {
+      peerId: Buffer.concat([Buffer.from(peerIdPrefix(version), 'latin1'), randomBytes(12)]),
+      clientVersion: `Skep ${version}`.trim(),
+      agentName,
+      listenPort: 0,
+      hasUtp: false,
+      network: options.network ?? DIRECT_NETWORK,
     }
     options.disk.onMemoryAvailable = () => {
       for (const run of this.torrentRuns) run.onMemoryAvailable()
@@ -102,27 +104,22 @@ export class PeerManager {
   }
 
   get peerId(): Uint8Array {
-    return this.sharedResources.localIdentity.peerId
+    return this.localIdentity.peerId
   }
 
   /** The listen port, or 0 before the listener is open. */
   get listenPort(): number {
-    return this.sharedResources.localIdentity.listenPort
+    return this.localIdentity.listenPort
   }
 
-  async listen(host: string, port: number): Promise<void> {
-    this.sharedResources.localIdentity.listenPort = await this.connectionManager.listen(host, port)
-    this.listenHost = host
-  }
-
-  /** Reopens the listener on this port. TCP connections stay open. Rejects if binding fails. */
-  moveListener(port: number): Promise<void> {
-    return this.listen(this.listenHost, port)
+  /** Opens the listener, or moves it to this port. TCP connections stay open. Rejects if binding fails. */
+  async listen(port: number): Promise<void> {
+    this.localIdentity.listenPort = await this.connectionManager.listen(this.listenHost, port)
   }
 
   /** Starts the metadata download for a magnet link. The result is delivered through `options.events`. */
   startMetadataDownload(options: MetadataDownloadOptions): MetadataDownload {
-    const magnet = new MetadataDownload(options, this.sharedResources)
+    const magnet = new MetadataDownload(options, this)
     this.metadataDownloads.add(magnet)
     return magnet
   }
@@ -133,12 +130,8 @@ export class PeerManager {
     magnet.stop()
   }
 
-  get disk(): SharedDiskResources {
-    return this.sharedResources.disk
-  }
-
   async openTorrent(options: TorrentRunOptions): Promise<TorrentRun> {
-    const run = await openTorrentRun(options, this.sharedResources)
+    const run = await openTorrentRun(options, this)
     this.torrentRuns.add(run)
     return run
   }
@@ -155,23 +148,15 @@ export class PeerManager {
     return totals
   }
 
-  /**
-   * Enables DHT `port` messages (BEP 5) for torrents opened from now on. Peers learn the port of the agent's
-   * DHT node, and their own DHT nodes are added to its routing table. Null turns the messages off.
-   */
-  enableDhtPortMessages(node: DhtNode | null): void {
-    this.sharedResources.dht = node
-  }
-
   /** Enables uTP (BEP 29) and hole punching (BEP 55) on this port. */
   enableUtp(udpPort: UdpPort): void {
     this.connectionManager.enableUtp(udpPort)
-    this.sharedResources.localIdentity.hasUtp = true
+    this.localIdentity.hasUtp = true
   }
 
   setGlobalRateLimits({ down, up }: RateLimits): void {
-    this.sharedResources.globalDownloadBucket.setRate(down, performance.now())
-    this.sharedResources.globalUploadBucket.setRate(up, performance.now())
+    this.globalDownloadBucket.setRate(down, performance.now())
+    this.globalUploadBucket.setRate(up, performance.now())
   }
 
   async stop(): Promise<void> {
@@ -186,7 +171,7 @@ export class PeerManager {
 export async function openPeerManager(options: PeerManagerOptions): Promise<PeerManager> {
   const peers = new PeerManager(options)
   try {
-    await peers.listen(options.listenHost ?? '::', options.listenPort)
+    await peers.listen(options.listenPort)
   } catch (error) {
     await peers.stop()
     throw error

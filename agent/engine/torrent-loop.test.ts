@@ -67,7 +67,7 @@ test('one leecher downloads from a seeder, and a second leecher then downloads f
     infoHashes,
     contents,
     folder: source,
-    isCreatedFromLocalFiles: true,
+    published: true,
     events: { onComplete: () => {} },
   })
 
@@ -102,7 +102,7 @@ for (const encryption of ['prefer', 'require'] as const)
       infoHashes,
       contents,
       folder: source,
-      isCreatedFromLocalFiles: true,
+      published: true,
       events: { onComplete() {} },
     })
     const to = await leecher.openTorrent({
@@ -132,7 +132,7 @@ test('fetches the metadata of a magnet link and reuses the connection for the pi
     infoHashes,
     contents,
     folder: source,
-    isCreatedFromLocalFiles: true,
+    published: true,
     events: { onComplete() {} },
   })
   const metadata = Promise.withResolvers<Contents>()
@@ -230,7 +230,7 @@ for (const encryption of ['allow', 'require'] as const)
       infoHashes,
       contents,
       folder: source,
-      isCreatedFromLocalFiles: true,
+      published: true,
       events: { onComplete() {} },
     })
     const run = await leecher.openTorrent({

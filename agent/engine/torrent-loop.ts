@@ -450,7 +450,7 @@ export async function openTorrentRun(
     onPieceLoaded: (piece) => run?.onPieceLoaded(piece),
     onPieceLost(piece, reason) {
       // A file that the user published is never repaired. Report a disk error instead of downloading again.
-      if (options.isCreatedFromLocalFiles)
+      if (options.published)
         handleEvent({ kind: 'disk-failed', reason: `cannot read a published file: ${reason}` })
       handleEvent({ kind: 'lost', piece })
       run?.onPieceLost(piece)

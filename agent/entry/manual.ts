@@ -3,45 +3,12 @@
 
 import { writeFileSync } from 'node:fs'
 import { renderOptionTables } from '@skep/cli/options/manual.ts'
-import { DIRECT_NETWORK } from '../network/network.ts'
 import { AGENT_OPTION_TABLE } from '../options.ts'
 import { createAgentMetrics } from '../startup/metrics.ts'
 
-const STUB_METRIC_SOURCES = {
-  agent: {
-    listTorrentRows: () => [],
-    getAgentRow: () => ({
-      name: '',
-      version: '',
-      listenPort: 0,
-      downBytesPerSecond: 0,
-      upBytesPerSecond: 0,
-      downLimit: null,
-      upLimit: null,
-      alternative: false,
-      freeBytes: null,
-      dhtNodes: null,
-      cluster: false,
-      trackers: [],
-    }),
-  },
-  getTransferTotals: () => ({
-    downloadedBytes: 0,
-    uploadedBytes: 0,
-    wastedBytes: 0,
-    hashFailedPieceCount: 0,
-    bannedPeerCount: 0,
-  }),
-  getPortMappingRejections: () => 0,
-  getDhtStatus: () => null,
-  listDatasetRows: () => [],
-  utp: null,
-  network: DIRECT_NETWORK,
-}
-
 /** Returns the full text of docs/agent-options.md. */
 export async function renderOptionsDocument(): Promise<string> {
-  const metrics = await createAgentMetrics(STUB_METRIC_SOURCES).getMetricsAsJSON()
+  const metrics = await createAgentMetrics().getMetricsAsJSON()
   const lines = [
     '# Agent options and metrics',
     '',

@@ -95,7 +95,7 @@ export class ConnectionManager {
   encryption: EncryptionPolicy
   private readonly network: Network
   private readonly stopWatchingNetwork: () => void
-  private readonly torrentsByInfoHash = new Map<string, ConnectableTorrent>()
+  private readonly torrents = new Map<string, ConnectableTorrent>()
   /** Maps the obfuscated hashes used in MSE handshakes to infohashes. */
   private readonly infoHashByObfuscatedHash = new Map<string, Uint8Array>()
   private readonly queuedDials: { torrent: ConnectableTorrent; candidate: Candidate }[] = []
@@ -165,7 +165,7 @@ export class ConnectionManager {
 
   register(torrent: ConnectableTorrent): void {
     for (const infoHash of torrent.infoHashes) {
-      this.torrentsByInfoHash.set(infoHashKey(infoHash), torrent)
+      this.torrents.set(infoHashKey(infoHash), torrent)
       this.infoHashByObfuscatedHash.set(infoHashKey(obfuscatedInfoHash(infoHash)), infoHash)
     }
   }
@@ -173,8 +173,8 @@ export class ConnectionManager {
   /** Stops new connections for a torrent. The torrent must close its existing ones. */
   unregister(torrent: ConnectableTorrent): void {
     for (const infoHash of torrent.infoHashes) {
-      if (this.torrentsByInfoHash.get(infoHashKey(infoHash)) !== torrent) continue
-      this.torrentsByInfoHash.delete(infoHashKey(infoHash))
+      if (this.torrents.get(infoHashKey(infoHash)) !== torrent) continue
+      this.torrents.delete(infoHashKey(infoHash))
       this.infoHashByObfuscatedHash.delete(infoHashKey(obfuscatedInfoHash(infoHash)))
     }
   }
@@ -228,7 +228,7 @@ export class ConnectionManager {
       this.openTransports.size < this.limits.maxConnections
     ) {
       const { torrent, candidate } = this.queuedDials.shift()!
-      if (this.torrentsByInfoHash.get(infoHashKey(torrent.infoHashes[0]!)) !== torrent) continue
+      if (this.torrents.get(infoHashKey(torrent.infoHashes[0]!)) !== torrent) continue
       const onFailure = (wasOpened: boolean): void => {
         torrent.onPeerUnreachable(candidate)
         if (!wasOpened) torrent.requestHolePunch(candidate)
@@ -409,7 +409,7 @@ export class ConnectionManager {
     infoHash: Uint8Array,
     address: string,
   ): { localHandshake: Handshake; torrent: ConnectableTorrent } | null {
-    const torrent = this.torrentsByInfoHash.get(infoHashKey(infoHash))
+    const torrent = this.torrents.get(infoHashKey(infoHash))
     return torrent?.admitsAddress(address) ? { localHandshake: torrent.localHandshake, torrent } : null
   }
 }

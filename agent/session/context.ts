@@ -18,6 +18,8 @@ import type { TorrentRecordStore } from './state/state-store.ts'
 
 export type SessionContext = {
   readonly log: Logger
+  /** Skep's version. */
+  readonly version: string
   readonly recordStore: TorrentRecordStore
   /** Opens every socket to other machines. */
   readonly network: Network
@@ -34,7 +36,7 @@ export type SessionContext = {
   /** The `User-Agent` header of HTTP requests. */
   readonly userAgent: string
   /** Limits the concurrent downloads from the `xs` URLs of all magnet links. */
-  readonly magnetXsDownloadLimit: ConcurrencyLimit
+  readonly xsDownloadLimit: ConcurrencyLimit
   /** The DHT node, or null if there is no UDP port. It is silent while its mode is `off`. */
   readonly dht: Dht | null
   /** Changes the DHT mode. Without a UDP port, it does nothing. */

@@ -15,19 +15,17 @@ import { publicUrl, shareableUrl, skepPasskeyOf, withPersonalUrls } from '@skep/
 import type { ControlledAgent, ControlPortCommandName, MediaFile } from '../api/agent.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { createTorrent } from '../create/create.ts'
-import type { AddressPolicy } from '../discovery/address-policy.ts'
+import { newAddressPolicy } from '../discovery/address-policy.ts'
 import type { TransferTotals } from '../engine/peer-manager.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
-import type { SessionContext } from './context.ts'
 import { exportForSharing } from './export.ts'
 import { importTorrent } from './import.ts'
 import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
 import { tiersByAnnounceUrl } from './policy/tracker-edits.ts'
 import { downloadForPublishing } from './publish-url.ts'
-import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
+import type { Session } from './session.ts'
 import { readTorrent, resolveTorrentSource } from './sources.ts'
-import type { AllowedPaths } from './state/allowed-paths.ts'
 import { parsePeerAddress } from './state/priorities.ts'
 import type { PublishDirOrigin } from './state/state-store.ts'
 import { summarizeKeptFiles } from './status.ts'
@@ -41,60 +39,43 @@ type OrganizingCommandName =
 type DatasetCommand = CommandOf<'datasets' | 'dataset-set' | 'dataset-remove'>
 type CommandResult = Results[keyof Results] | null
 
-export type CommandHandlerOptions = {
-  readonly session: Session
+type CommandHandlerOptions = {
   /** Runs the dataset commands. Null without --dataset-dir. */
   readonly datasets: { runCommand(command: DatasetCommand): CommandResult } | null
-  readonly allowedPaths: AllowedPaths
   /** Free space monitor for the disk of the default download directory. */
   readonly freeSpaceMonitor: FreeSpaceMonitor
-  /** Returns the network access policy for a user-supplied URL. */
-  readonly addressPolicyForUrl: (url: string) => AddressPolicy
-  readonly sessionContext: Pick<
-    SessionContext,
-    | 'peerManager'
-    | 'portMapper'
-    | 'dht'
-    | 'recordStore'
-    | 'extraTrackerUrls'
-    | 'signer'
-    | 'now'
-    | 'log'
-    | 'userAgent'
-    | 'network'
-    | 'setListenPort'
-  >
-  readonly agentName: string
-  readonly agentVersion: string
+  readonly name: string
   /** API URLs of the trackers that are configured for all torrents. */
   readonly trackerApiUrls: readonly string[]
   /** True if a tracker cluster runs alongside the agent and is available to the web UI. */
-  readonly hasLocalTrackerCluster: boolean
+  readonly cluster: boolean
   /** Aborted at shutdown. Long-running commands then reject with the signal's reason. */
-  readonly shutdownSignal: AbortSignal
+  readonly signal: AbortSignal
 }
 
 export class CommandHandler implements ControlledAgent {
+  private readonly session: Session
   private readonly options: CommandHandlerOptions
   /** Tracker URLs with passkeys hidden. The array is never replaced, so state patches do not resend it. */
   private readonly maskedTrackerUrls: readonly string[]
 
-  constructor(options: CommandHandlerOptions) {
+  constructor(session: Session, options: CommandHandlerOptions) {
+    this.session = session
     this.options = options
-    this.maskedTrackerUrls = options.sessionContext.extraTrackerUrls.map(maskPasskeyInUrl)
+    this.maskedTrackerUrls = session.context.extraTrackerUrls.map(maskPasskeyInUrl)
   }
 
   getAgentRow(): AgentRow {
-    const { session, agentName, agentVersion, freeSpaceMonitor, sessionContext, hasLocalTrackerCluster } =
-      this.options
-    const { peerManager, dht } = sessionContext
+    const { session } = this
+    const { name, cluster, freeSpaceMonitor } = this.options
+    const { version, peerManager, portMapper, dht } = session.context
     return {
-      name: agentName,
-      version: agentVersion,
+      name,
+      version,
       listenPort: peerManager.listenPort,
-      reachability: sessionContext.portMapper.getReachability(),
+      reachability: portMapper.getReachability(),
       freeBytes: freeSpaceMonitor.freeBytes(),
-      cluster: hasLocalTrackerCluster,
+      cluster,
       trackers: this.maskedTrackerUrls,
       categories: session.settingsStore.categories,
       dhtNodes: dht?.countGoodNodes() ?? null,
@@ -103,16 +84,16 @@ export class CommandHandler implements ControlledAgent {
   }
 
   listTorrentRows(): Iterable<TorrentRow> {
-    return this.options.session.torrentRows()
+    return this.session.torrentRows()
   }
 
   findTorrentRow(infoHash: string): TorrentRow | undefined {
-    return this.options.session.torrentsByInfoHash.get(infoHash)?.toStatusRow()
+    return this.session.torrents.get(infoHash)?.toStatusRow()
   }
 
   withGivenPaths(row: TorrentRow): TorrentRow {
-    const { session, allowedPaths } = this.options
-    const dirs = session.torrentsByInfoHash.get(row.infoHash)?.record.givenFolders ?? []
+    const { allowedPaths } = this.session
+    const dirs = this.session.torrents.get(row.infoHash)?.record.givenFolders ?? []
     return {
       ...row,
       folder: allowedPaths.asGiven(row.folder, dirs),
@@ -123,26 +104,26 @@ export class CommandHandler implements ControlledAgent {
 
   /** Returns the whole announce URLs of a torrent's own trackers. They can contain a passkey. */
   listAnnounceUrls(infoHash: string): string[] {
-    const { session, sessionContext } = this.options
-    const record = session.torrentsByInfoHash.get(infoHash)?.record
-    return record === undefined ? [] : [...tiersByAnnounceUrl(record, sessionContext.extraTrackerUrls).keys()]
+    const record = this.session.torrents.get(infoHash)?.record
+    return record === undefined
+      ? []
+      : [...tiersByAnnounceUrl(record, this.session.context.extraTrackerUrls).keys()]
   }
 
   getSettings(): Settings {
-    const { session, sessionContext } = this.options
-    return { ...session.settingsStore.settings, listenPort: sessionContext.peerManager.listenPort }
+    return { ...this.session.settingsStore.settings, listenPort: this.session.context.peerManager.listenPort }
   }
 
   getTransferTotals(): TransferTotals {
-    return this.options.sessionContext.peerManager.transferTotals()
+    return this.session.context.peerManager.transferTotals()
   }
 
   getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null {
-    return this.options.session.torrentsByInfoHash.get(infoHash)?.details(parts) ?? null
+    return this.session.torrents.get(infoHash)?.details(parts) ?? null
   }
 
   openMediaFile(infoHash: string, file: number): MediaFile | null {
-    return this.options.session.torrentsByInfoHash.get(infoHash)?.streamableFile(file) ?? null
+    return this.session.torrents.get(infoHash)?.streamableFile(file) ?? null
   }
 
   /**
@@ -159,7 +140,7 @@ export class CommandHandler implements ControlledAgent {
   }
 
   private async dispatch(command: SessionCommand, progress: (share: number) => void): Promise<CommandResult> {
-    const { session, allowedPaths } = this.options
+    const { session } = this
     switch (command.command) {
       case 'add':
         return await this.addTorrent(command)
@@ -179,14 +160,14 @@ export class CommandHandler implements ControlledAgent {
       case 'limit':
         return await this.setRateLimits(command)
       case 'set-listen-port':
-        await this.options.sessionContext.setListenPort(command.port)
+        await this.session.context.setListenPort(command.port)
         return null
       case 'settings':
         return await this.updateSettings(command)
       case 'list':
         return { agent: this.getAgentRow(), torrents: [...this.listTorrentRows()] }
       case 'show':
-        return session.requireTorrents([command.torrent])[0]!.details(command.parts)
+        return session.requireTorrent(command.torrent).details(command.parts)
       case 'export':
         return await this.exportTorrent(command)
       case 'publish':
@@ -196,23 +177,23 @@ export class CommandHandler implements ControlledAgent {
       case 'dataset-remove':
         return this.runDatasetCommand(command)
       case 'browse':
-        return await allowedPaths.listDirectory(command.path)
+        return await session.allowedPaths.listDirectory(command.path)
       case 'verify':
         await Promise.all(
           session.requireTorrents(command.torrents).map((entry) => entry.requestRecheck(command.overwrite)),
         )
         return null
       case 'prioritize':
-        await session.requireTorrents([command.torrent])[0]!.setPriorities(command)
+        await session.requireTorrent(command.torrent).setPriorities(command)
         return null
       case 'add-peers':
-        session.requireTorrents([command.torrent])[0]!.connectToPeers(command.peers.map(parsePeerAddress))
+        session.requireTorrent(command.torrent).connectToPeers(command.peers.map(parsePeerAddress))
         return null
       case 'move':
         return await this.moveTorrent(command)
       case 'rename':
         return summarizeKeptFiles(
-          await session.requireTorrents([command.torrent])[0]!.rename(command.file, command.name),
+          await session.requireTorrent(command.torrent).rename(command.file, command.name),
         )
       default:
         return await this.dispatchOrganizingCommand(command)
@@ -220,8 +201,8 @@ export class CommandHandler implements ControlledAgent {
   }
 
   private async moveTorrent({ torrent, folder }: CommandOf<'move'>): Promise<CommandResult> {
-    const { session, allowedPaths } = this.options
-    const entry = session.requireTorrents([torrent])[0]!
+    const { allowedPaths } = this.session
+    const entry = this.session.requireTorrent(torrent)
     const kept = await entry.move(await allowedPaths.resolveDestination(folder))
     await entry.updateRecord({ givenFolders: [allowedPaths.toAbsolute(folder)] })
     return summarizeKeptFiles(kept)
@@ -238,21 +219,23 @@ export class CommandHandler implements ControlledAgent {
     command: CommandOf<'publish'>,
     progress: (share: number) => void,
   ): Promise<CommandResult> {
-    const { session, allowedPaths, addressPolicyForUrl, sessionContext, shutdownSignal } = this.options
+    const { context } = this.session
     const { path: url, name, sha256, authorization } = command
     if (!/^https?:\/\//i.test(url)) {
       if (sha256 !== undefined || authorization !== undefined)
         throw new CommandError('malformed', 'a digest and credentials apply only to a URL, not to a path')
       return await this.createAndSeedTorrent(command, progress)
     }
-    const downloadDir = await allowedPaths.resolveDestination(session.settingsStore.settings.downloadDir)
+    const downloadDir = await this.session.allowedPaths.resolveDestination(
+      this.session.settingsStore.settings.downloadDir,
+    )
     let reported = 0
     const downloaded = await downloadForPublishing(url, downloadDir, name, {
-      addressPolicy: addressPolicyForUrl(url),
-      userAgent: sessionContext.userAgent,
+      addressPolicy: newAddressPolicy([url], context.network),
+      userAgent: context.userAgent,
       sha256,
       authorization,
-      signal: shutdownSignal,
+      signal: this.options.signal,
       onBytes(_, fraction) {
         if (fraction >= reported + 0.01) progress((reported = fraction) * DOWNLOAD_SHARE_OF_PROGRESS)
       },
@@ -263,11 +246,12 @@ export class CommandHandler implements ControlledAgent {
   }
 
   private async dispatchOrganizingCommand(command: CommandOf<OrganizingCommandName>): Promise<CommandResult> {
-    const { session, allowedPaths, sessionContext } = this.options
+    const { session } = this
+    const { allowedPaths } = session
     const entries = session.requireTorrents('torrents' in command ? command.torrents : [])
     switch (command.command) {
       case 'import':
-        return await importTorrent(session, allowedPaths, sessionContext, command)
+        return await importTorrent(session, command)
       case 'queue':
         await session.scheduler.moveInQueue(entries, command.to)
         return null
@@ -284,15 +268,15 @@ export class CommandHandler implements ControlledAgent {
         await removeCategory(session, command.name)
         return null
       case 'set-category':
-        return await assignCategory(session, allowedPaths, entries, command)
+        return await assignCategory(session, entries, command)
       case 'trackers':
-        return await editTrackers(session.requireTorrents([command.torrent])[0]!, command, sessionContext)
+        return await editTrackers(session.requireTorrent(command.torrent), command, session.context)
       case 'reannounce':
         return {
           torrents: entries.filter((entry) => entry.announceNow()).map(({ record }) => record.infoHash),
         }
       case 'replace-passkey':
-        return await replacePasskey(session, command, sessionContext)
+        return await replacePasskey(session, command)
     }
   }
 
@@ -302,20 +286,21 @@ export class CommandHandler implements ControlledAgent {
     key,
     ...changed
   }: CommandOf<'settings'>): Promise<CommandResult> {
-    const { session, allowedPaths, freeSpaceMonitor } = this.options
+    const { allowedPaths } = this.session
     for (const name of ['downloadDir', 'incompleteDir'] as const) {
       const path = changed[name]
       if (typeof path !== 'string') continue
       await makeFolder(await allowedPaths.resolveDestination(path))
       changed[name] = allowedPaths.toAbsolute(path)
     }
-    await session.updateSettings(changed)
-    if (changed.downloadDir !== undefined) await freeSpaceMonitor.setFolder(changed.downloadDir)
+    await this.session.updateSettings(changed)
+    if (changed.downloadDir !== undefined) await this.options.freeSpaceMonitor.setFolder(changed.downloadDir)
     return this.getSettings()
   }
 
   private async addTorrent(command: CommandOf<'add'>): Promise<CommandResult> {
-    const { session, allowedPaths, addressPolicyForUrl } = this.options
+    const { session } = this
+    const { allowedPaths } = session
     const { source, start, folder, trackers = [], sequential, labels, overwrite } = command
     const {
       category = null,
@@ -328,26 +313,26 @@ export class CommandHandler implements ControlledAgent {
     // `overwrite` refers to the files at the destination, so it must not apply in the incomplete directory.
     const incompletePath =
       incompleteDir === null || overwrite ? null : await allowedPaths.resolveDestination(incompleteDir)
-    const found = await resolveTorrentSource(
-      source,
-      addressPolicyForUrl,
-      this.options.sessionContext.userAgent,
-    )
+    const found = await resolveTorrentSource(source, session.context)
     if (category !== null) await session.settingsStore.ensureCategory(category)
-    const added = await session.add(found, {
-      folder: outputPath,
-      incompleteDir: incompletePath,
-      keepsExisting: command.merge === false,
-      initialFields: { category, goal, givenFolders, forced: start === 'forced' },
-      sequential,
-      trackers,
-      labels,
-      overwrite,
-      isCreatedFromLocalFiles: false,
-      paused: start === 'paused',
-      pauseAfterMetadata: start === 'metadata',
-    })
-    const record = session.torrentsByInfoHash.get(added.infoHash)?.record
+    const added = await session.add(
+      found,
+      {
+        folder: outputPath,
+        givenFolders,
+        category,
+        goal,
+        forced: start === 'forced',
+        sequential,
+        trackers,
+        labels,
+        overwrite,
+        paused: start === 'paused',
+        untilMetadata: start === 'metadata',
+      },
+      { incompleteDir: incompletePath, keepsExisting: command.merge === false },
+    )
+    const record = session.torrents.get(added.infoHash)?.record
     const actual = record?.finalFolder ?? record?.folder ?? outputPath
     return folder === undefined || actual === outputPath ? added : { ...added, existingFolder: actual }
   }
@@ -359,15 +344,14 @@ export class CommandHandler implements ControlledAgent {
    */
   async publishAndGetMagnetLink(origin: PublishDirOrigin, hybridHash: string | undefined): Promise<string> {
     const { path } = origin
-    const { sessionContext, shutdownSignal } = this.options
     const hybrid =
       hybridHash === undefined
         ? null
         : await createTorrent({
             path,
             version: 'hybrid',
-            hashPool: sessionContext.peerManager.disk.hashPool,
-            signal: shutdownSignal,
+            hashPool: this.session.context.peerManager.disk.hashPool,
+            signal: this.options.signal,
           })
     const version = hybrid?.ok && hybrid.metainfo.infoHashV1!.toHex() === hybridHash ? 'hybrid' : 'v1'
     return (
@@ -378,17 +362,18 @@ export class CommandHandler implements ControlledAgent {
   private async createAndSeedTorrent(
     command: Omit<CommandOf<'publish'>, 'command' | 'id'> & { readonly webSeeds?: readonly string[] },
     onProgress: (share: number) => void,
-    publishDirOrigin: PublishDirOrigin | null = null,
+    origin: PublishDirOrigin | null = null,
   ): Promise<Results['publish']> {
-    const { session, allowedPaths, sessionContext, agentVersion, shutdownSignal } = this.options
+    const { session } = this
+    const { allowedPaths, context } = session
     const { name, comment, pieceLengthBytes } = command
     // The web UI sends the agent's own trackers back with their passkeys hidden, so restore the full URLs.
     const trackers = (command.trackers ?? []).map((url) =>
       url.endsWith(HIDDEN_URL_PATH_PLACEHOLDER)
-        ? (sessionContext.extraTrackerUrls[this.maskedTrackerUrls.indexOf(url)] ?? url)
+        ? (context.extraTrackerUrls[this.maskedTrackerUrls.indexOf(url)] ?? url)
         : url,
     )
-    const trackerUrls = trackers.length > 0 ? trackers : sessionContext.extraTrackerUrls
+    const trackerUrls = trackers.length > 0 ? trackers : context.extraTrackerUrls
     const path = await allowedPaths.resolveAllowedPath(command.path)
     if (await allowedPaths.boundary.containsAgentDataDir(path))
       throw new CommandError(
@@ -396,9 +381,7 @@ export class CommandHandler implements ControlledAgent {
         `cannot publish ${command.path}: it contains Skep's data directory, with its secret keys`,
       )
     if (!existsSync(path)) throw new CommandError('unknown', `${command.path}: no such file or directory`)
-    const writer = session.torrentsByInfoHash
-      .values()
-      .find(({ fileManager }) => fileManager?.isDownloadingInto(path))
+    const writer = session.torrents.values().find(({ fileManager }) => fileManager?.isDownloadingInto(path))
     if (writer !== undefined)
       throw new CommandError(
         'impossible',
@@ -414,10 +397,10 @@ export class CommandHandler implements ControlledAgent {
       comment,
       pieceLengthBytes,
       onProgress,
-      signal: shutdownSignal,
-      hashPool: sessionContext.peerManager.disk.hashPool,
-      createdBy: `Skep ${agentVersion}`,
-      createdAtUnixSeconds: Math.floor(sessionContext.now() / 1000),
+      signal: this.options.signal,
+      hashPool: context.peerManager.disk.hashPool,
+      createdBy: `Skep ${context.version}`,
+      createdAtUnixSeconds: Math.floor(context.now() / 1000),
     })
     if (!created.ok) throw new CommandError('impossible', created.reason)
     const original = {
@@ -431,47 +414,48 @@ export class CommandHandler implements ControlledAgent {
     // current options, so a renewed passkey takes effect.
     const tiers = trackerUrls.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
     const found = { ...readTorrent(bytes), tiers }
-    const { infoHash, known } = await session.add(found, {
-      ...DEFAULT_ADD_OPTIONS,
-      folder: created.seedDirectory,
-      isCreatedFromLocalFiles: true,
-      customPathsByFileIndex: Object.fromEntries(created.customPathsByFileIndex),
-      trackers,
-      hashingStartedAtMs,
-      publishDirOrigin,
-    })
+    const { infoHash, known } = await session.add(
+      found,
+      {
+        folder: created.seedDirectory,
+        published: true,
+        customPaths: created.customPaths,
+        trackers,
+        origin,
+      },
+      { hashingStartedAtMs },
+    )
     // The user will share the stored .torrent file, whose path this command returns. If the torrent was added
     // earlier, that file may contain passkeys, so overwrite it with the version made for sharing.
-    if (known) await sessionContext.recordStore.saveTorrentFile(infoHash, bytes)
+    if (known) await context.recordStore.saveTorrentFile(infoHash, bytes)
     // Wait until the torrent is seeding before its link is handed out.
-    const entry = session.requireTorrents([infoHash])[0]!
+    const entry = session.requireTorrent(infoHash)
     await entry.startOrStopAsConfigured()
     const { state, problem } = entry.toStatusRow()
     if (state === 'failed')
       throw new CommandError('impossible', `cannot seed ${command.path} as ${infoHash}: ${problem}`)
     const localServices = trackers.length > 0 ? [] : this.options.trackerApiUrls
-    reportPublishedTorrent(sessionContext, distinctApiEndpoints(localServices, trackerUrls), created.metainfo)
-    return { ...sharing, infoHash, torrent: sessionContext.recordStore.torrentFilePath(infoHash) }
+    reportPublishedTorrent(context, distinctApiEndpoints(localServices, trackerUrls), created.metainfo)
+    return { ...sharing, infoHash, torrent: context.recordStore.torrentFilePath(infoHash) }
   }
 
   private async setRateLimits({ torrents, peer, down, up }: CommandOf<'limit'>): Promise<CommandResult> {
-    const { session } = this.options
     if (torrents === undefined && peer !== undefined)
       throw new CommandError('malformed', 'a peer limit needs at least one torrent')
-    if (torrents === undefined) await session.updateSettings({ down, up })
+    if (torrents === undefined) await this.session.updateSettings({ down, up })
     else if (peer !== undefined)
-      for (const entry of session.requireTorrents(torrents))
+      for (const entry of this.session.requireTorrents(torrents))
         await entry.setPeerRateLimits(parsePeerAddress(peer), { down, up })
-    else for (const entry of session.requireTorrents(torrents)) await entry.setRateLimits({ down, up })
+    else for (const entry of this.session.requireTorrents(torrents)) await entry.setRateLimits({ down, up })
     return null
   }
 
   private async exportTorrent({ torrent, passkeys }: CommandOf<'export'>): Promise<CommandResult> {
-    const [entry] = this.options.session.requireTorrents([torrent])
-    const { contents, bytes } = await entry!.torrentFile()
-    const { name, tiers, trackers, published } = entry!.record
+    const entry = this.session.requireTorrent(torrent)
+    const { contents, bytes } = await entry.torrentFile()
+    const { name, tiers, trackers, published } = entry.record
     const personal = published
-      ? withPersonalUrls(tiers, [...trackers, ...this.options.sessionContext.extraTrackerUrls])
+      ? withPersonalUrls(tiers, [...trackers, ...this.session.context.extraTrackerUrls])
       : tiers
     const { bytes: file, ...sharing } = exportForSharing(
       { bytes, contents, trackerTiers: personal, isCreatedByThisAgent: published && !contents.private },

@@ -11,27 +11,22 @@ import type { LedgerRegistry } from '../storage/guard/registry.ts'
 import { encodeResumeData } from '../storage/io/resume.ts'
 import { type ImportedFiles, inspectImportedFiles } from '../storage/ownership/import.ts'
 import { hasBit, isValidBitfield } from '../torrent/state/bitfield.ts'
-import type { SessionContext } from './context.ts'
-import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
-import { parseMagnetLink, readTorrent } from './sources.ts'
+import type { Session } from './session.ts'
+import { resolveTorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
 import { writeStateFile } from './state/state-store.ts'
 
 /** Imports a torrent. With `dryRun`, it returns the same result or error, and changes nothing. */
 export async function importTorrent(
   session: Session,
-  allowedPaths: AllowedPaths,
-  { peerManager, recordStore }: Pick<SessionContext, 'peerManager' | 'recordStore'>,
   { torrent, dryRun }: { readonly torrent: ImportedTorrent; readonly dryRun: boolean },
 ): Promise<ImportResult> {
+  const { allowedPaths, context } = session
   const { source, name, folder, searchFolders, files, incompleteSuffix, pieces, trustedUntil, ...fields } =
     torrent
   if (source.kind === 'url')
     throw new CommandError('malformed', 'an import needs a .torrent file or a magnet link')
-  const found =
-    source.kind === 'magnet'
-      ? parseMagnetLink(source.magnet)
-      : readTorrent(Uint8Array.fromBase64(source.torrent))
+  const found = await resolveTorrentSource(source, context)
   const known = session.findByInfoHashes(found)[0]?.record
   if (known !== undefined)
     return {
@@ -45,7 +40,8 @@ export async function importTorrent(
   const infoHash = swarmHashes(found)[0]!.toHex()
   const finalFolder = await allowedPaths.resolveDestination(folder)
   const contents = found.file?.contents
-  const imported = contents && (await findFiles(contents, torrent, allowedPaths, peerManager.disk.registry))
+  const imported =
+    contents && (await findFiles(contents, torrent, allowedPaths, context.peerManager.disk.registry))
   const root = imported?.root ?? finalFolder
   const progress = contents && imported ? wantedProgress(contents, torrent, imported.resumeData.have) : 0
   const result = {
@@ -62,27 +58,25 @@ export async function importTorrent(
     await allowedPaths.boundary.createDownloadDir(root)
     // Resume data counts only together with a ledger and a record, which `add` saves next.
     await writeStateFile(
-      recordStore.resumeDataPath(infoHash),
+      context.recordStore.resumeDataPath(infoHash),
       encodeResumeData(contents, imported.resumeData),
     )
   }
   const priorities = files.flatMap(({ priority }, file) =>
     priority === 'normal' || contents?.files[file]?.padding !== false ? [] : [[file, priority] as const],
   )
-  const added = await session.add(found, {
-    ...DEFAULT_ADD_OPTIONS,
-    folder: finalFolder,
-    incompleteDir: root,
-    keepsExisting: true,
-    importedFiles: imported,
-    initialFields: {
+  const added = await session.add(
+    found,
+    {
       ...fields,
+      folder: finalFolder,
       givenFolders: [folder, ...searchFolders].map((dir) => allowedPaths.toAbsolute(dir)),
       name,
       files: Object.fromEntries(priorities),
       filesWithSuffix: imported?.filesWithSuffix ?? [],
     },
-  })
+    { incompleteDir: root, keepsExisting: true, importedFiles: imported },
+  )
   return { ...result, known: added.known }
 }
 

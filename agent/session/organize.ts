@@ -12,7 +12,6 @@ import {
   withReplacedPasskey,
 } from './policy/tracker-edits.ts'
 import type { Session } from './session.ts'
-import type { AllowedPaths } from './state/allowed-paths.ts'
 import { summarizeKeptFiles, trackerRows } from './status.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
@@ -26,13 +25,12 @@ export const defaultFolderOf = ({ settingsStore }: Session, category: string | n
 /** Sets the category of torrents. If a move fails, that torrent and the later ones keep their category. */
 export async function assignCategory(
   session: Session,
-  allowedPaths: AllowedPaths,
   entries: readonly TorrentHandle[],
   { category, move }: Extract<Command, { command: 'set-category' }>,
 ): Promise<KeptFiles> {
   if (move) for (const entry of entries) entry.throwIfInPublishDir('move')
   const given = defaultFolderOf(session, category)
-  const folder = move ? await allowedPaths.resolveDestination(given) : null
+  const folder = move ? await session.allowedPaths.resolveDestination(given) : null
   if (category !== null) await session.settingsStore.ensureCategory(category)
   const kept: KeptFile[][] = []
   for (const entry of entries) {
@@ -48,7 +46,7 @@ export async function assignCategory(
 export async function removeCategory(session: Session, name: string): Promise<void> {
   if (session.settingsStore.findCategory(name) === undefined)
     throw new CommandError('unknown', `unknown category ${name}`)
-  for (const entry of session.torrentsByInfoHash.values())
+  for (const entry of session.torrents.values())
     if (entry.record.category === name) await entry.updateRecord({ category: null })
   await session.settingsStore.removeCategory(name)
 }
@@ -57,7 +55,7 @@ export async function removeCategory(session: Session, name: string): Promise<vo
 export async function editTrackers(
   entry: TorrentHandle,
   edit: TrackerEdit,
-  { extraTrackerUrls, now }: Pick<SessionContext, 'extraTrackerUrls' | 'now'>,
+  { extraTrackerUrls, now }: SessionContext,
 ): Promise<TrackerList> {
   if (edit.replace !== undefined || edit.remove?.length || edit.add?.length)
     entry.throwIfInDataset('edit the trackers of')
@@ -80,11 +78,10 @@ export async function editTrackers(
 export async function replacePasskey(
   session: Session,
   { from, to }: Extract<Command, { command: 'replace-passkey' }>,
-  { extraTrackerUrls }: Pick<SessionContext, 'extraTrackerUrls'>,
 ): Promise<PasskeyReplaced> {
   const replace = (url: string): string => withReplacedPasskey(url, from, to)
   const hasPasskey = (url: string): boolean => url.includes(from) && replace(url) !== url
-  const entries = [...session.torrentsByInfoHash.values()].filter(({ record }) =>
+  const entries = [...session.torrents.values()].filter(({ record }) =>
     [...record.tiers.flat(), ...record.trackers, ...record.webSeeds].some(hasPasskey),
   )
   const update = (entry: TorrentHandle): Promise<void> => {
@@ -99,6 +96,6 @@ export async function replacePasskey(
   await Promise.all(entries.map((entry) => limit(() => update(entry))))
   return {
     torrents: entries.map(({ record }) => record.infoHash),
-    inOptions: extraTrackerUrls.some(hasPasskey),
+    inOptions: session.context.extraTrackerUrls.some(hasPasskey),
   }
 }

@@ -6,7 +6,7 @@ import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { DhtSubscription } from '../discovery/dht/dht.ts'
 import type { AnnounceStats } from '../discovery/trackers/tiers.ts'
-import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
+import type { TorrentAnnounceOptions, TrackerStatus } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
@@ -58,15 +58,12 @@ export const peersToSaveForNextStart = ({ torrent }: TorrentRun): Candidate[] =>
         .slice(0, TARGET_PEER_COUNT)
         .map(({ address, port }) => ({ address, port }))
 
-export type PeerDiscoveryOptions = {
-  /** The 20-byte info-hashes. A hybrid torrent has two. */
-  readonly infoHashes: readonly Uint8Array[]
-  readonly record: Pick<TorrentRecord, 'tiers' | 'trackers'> & Partial<Pick<TorrentRecord, 'datasetRole'>>
+type PeerDiscoveryOptions = Pick<
+  TorrentAnnounceOptions,
+  'infoHashes' | 'completed' | 'onCompletedAcknowledged' | 'stats'
+> & {
+  readonly record: TorrentRecord
   readonly isPrivate: boolean
-  /** True if the download finished earlier and no tracker has acknowledged the `completed` event yet. */
-  readonly completed: boolean
-  readonly onCompletedAcknowledged: () => Promise<void>
-  readonly stats: () => AnnounceStats
   readonly onPeers: (source: PeerDiscoverySource, peers: readonly Candidate[]) => void
   /** Called when a tracker's status changes. */
   readonly onTrackerStatusChange: () => void
@@ -81,7 +78,7 @@ export type PeerDiscovery = {
   /** Announces that the download has just completed. */
   completed(): void
   /** Replaces the tracker list. Trackers that were already listed get no extra announce. */
-  updateTrackers(record: Pick<TorrentRecord, 'tiers' | 'trackers'>): void
+  updateTrackers(record: TorrentRecord): void
   /** Stops discovery. The `stopped` announces are sent in the background; agent shutdown waits for them. */
   stop(): void
 }
@@ -135,18 +132,17 @@ export function addDhtNodes(
 
 /** Returns the trackers of `--tracker` that a torrent uses. A dataset is private, but has no others. */
 const extraTrackersOf = (
-  shared: SessionContext,
+  context: SessionContext,
   { isPrivate, record }: PeerDiscoveryOptions,
 ): readonly string[] =>
   isSourceAllowed('other-trackers', isPrivate) || record.datasetRole === 'version'
-    ? shared.extraTrackerUrls
+    ? context.extraTrackerUrls
     : []
 
-export function startPeerDiscovery(shared: SessionContext, options: PeerDiscoveryOptions): PeerDiscovery {
+export function startPeerDiscovery(context: SessionContext, options: PeerDiscoveryOptions): PeerDiscovery {
   const { trackerClient, dht, localServiceDiscovery, lanTrackerDiscovery, peerManager, extraTrackerUrls } =
-    shared
-  const { infoHashes, isPrivate, completed, onCompletedAcknowledged, stats, onPeers, onTrackerStatusChange } =
-    options
+    context
+  const { infoHashes, isPrivate, onPeers, onTrackerStatusChange } = options
   let { record } = options
   let dhtSubscriptions: readonly DhtSubscription[] = []
   const others = isSourceAllowed('other-trackers', isPrivate)
@@ -154,20 +150,17 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
   let localTiers: readonly (readonly string[])[] = []
   const lists = () => {
     trackerClient.addToAllowlist(record.trackers)
-    const extraTiers = [...record.trackers, ...extraTrackersOf(shared, options)].map((url) => [url])
+    const extraTiers = [...record.trackers, ...extraTrackersOf(context, options)].map((url) => [url])
     const tiers = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackerUrls])
     // Skep trackers discovered on the LAN are used only for a torrent without trackers of its own. They are
     // listed after the user's trackers.
     return { tiers, extraTiers: record.tiers.length === 0 ? [...extraTiers, ...localTiers] : extraTiers }
   }
   const announced = trackerClient.addTorrent({
+    ...options,
     peerId: peerManager.peerId,
-    infoHashes,
     ...lists(),
     private: isPrivate,
-    completed,
-    onCompletedAcknowledged,
-    stats,
     onPeers: (peers) => onPeers('tracker', peers),
     onTrackerStatusChange() {
       onTrackerStatusChange()

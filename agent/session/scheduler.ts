@@ -11,32 +11,24 @@ import {
   slowSeedingLimit,
 } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
-import type { SessionContext } from './context.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
-import type { SettingsStore } from './state/settings.ts'
+import type { Session } from './session.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
-
-export type SchedulerOptions = {
-  readonly context: SessionContext
-  readonly settingsStore: SettingsStore
-  readonly torrents: ReadonlyMap<string, TorrentHandle>
-  readonly remove: (entry: TorrentHandle, data: boolean) => Promise<unknown>
-}
 
 const queueOrderOf = ({ record }: TorrentHandle): number => record.queueOrder ?? record.addedAt
 
 export class TorrentScheduler {
-  private readonly options: SchedulerOptions
+  private readonly session: Session
   private lastQueueOrder = 0
   /** True if the queue had a limit when it was last planned. */
   private wasQueueLimited = false
 
-  constructor(options: SchedulerOptions) {
-    this.options = options
+  constructor(session: Session) {
+    this.session = session
   }
 
   tick(): void {
-    const { context, torrents } = this.options
+    const { context, torrents } = this.session
     const nowMs = context.now()
     const dhtNodes = context.dht?.countGoodNodes() ?? null
     for (const entry of torrents.values()) {
@@ -55,15 +47,15 @@ export class TorrentScheduler {
   private isDiscoverable(row: TorrentRow, dhtNodes: number | null): boolean {
     if (row.seeders !== null) return true
     if (!row.private && dhtNodes !== null) return dhtNodes > 0
-    return row.tracker === null && (row.private || this.options.context.extraTrackerUrls.length === 0)
+    return row.tracker === null && (row.private || this.session.context.extraTrackerUrls.length === 0)
   }
 
   private applySeedingRules(entry: TorrentHandle, row: TorrentRow, nowMs: number): void {
-    const { seedingGoal, slowSeeding } = this.options.settingsStore.settings
+    const { seedingGoal, slowSeeding } = this.session.settingsStore.settings
     const goal = effectiveGoal(seedingGoal, row.goal)
     const isReached =
       row.state === 'seeding' &&
-      this.options.context.network.isUp &&
+      this.session.context.network.isUp &&
       isGoalReached(goal, row, entry.activity.idleSeconds(nowMs), nowMs) &&
       !row.forced &&
       row.sizeBytes > 0 &&
@@ -78,14 +70,15 @@ export class TorrentScheduler {
   }
 
   private onGoalReached(entry: TorrentHandle, goal: SeedingGoal): void {
-    const { context, remove } = this.options
+    const { context } = this.session
     const { name: torrent, origin } = entry.record
     // A torrent from --publish-dir would be published again after its removal.
     const action = origin !== null && goal.action !== 'slow' ? 'stop' : goal.action
     entry.eventLog.add('goal-reached')
     context.log.info({ torrent, action }, 'seeding goal reached')
     if (action === 'slow') return
-    const done = action === 'stop' ? entry.pause(true) : remove(entry, action === 'remove-data')
+    const done =
+      action === 'stop' ? entry.pause(true) : this.session.remove([entry], action === 'remove-data')
     done.catch(({ message }: Error) => context.log.warn({ torrent }, message))
   }
 
@@ -96,7 +89,7 @@ export class TorrentScheduler {
 
   /** Gives each torrent its queue status. Returns the torrents that must start or stop as a result. */
   planQueue(): TorrentHandle[] {
-    const { queue } = this.options.settingsStore.settings
+    const { queue } = this.session.settingsStore.settings
     const isLimited = queue.maxDownloads !== null || queue.maxSeeds !== null
     if (!isLimited && !this.wasQueueLimited) return []
     this.wasQueueLimited = isLimited
@@ -107,7 +100,7 @@ export class TorrentScheduler {
 
   /** Returns a sort key that puts a torrent at the end of the queue. */
   nextQueueOrder(): number {
-    this.lastQueueOrder = Math.max(this.lastQueueOrder + 1, this.options.context.now())
+    this.lastQueueOrder = Math.max(this.lastQueueOrder + 1, this.session.context.now())
     return this.lastQueueOrder
   }
 
@@ -137,7 +130,7 @@ export class TorrentScheduler {
   }
 
   private listInQueueOrder(): TorrentHandle[] {
-    return [...this.options.torrents.values()].sort((a, b) => queueOrderOf(a) - queueOrderOf(b))
+    return [...this.session.torrents.values()].sort((a, b) => queueOrderOf(a) - queueOrderOf(b))
   }
 }
 

@@ -12,6 +12,7 @@ import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
 import { TorrentScheduler } from './scheduler.ts'
 import { readTorrent, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from './sources.ts'
+import type { AllowedPaths } from './state/allowed-paths.ts'
 import { agentStoppingError } from './state/errors.ts'
 import type { SettingsStore, SettingsUpdate } from './state/settings.ts'
 import { type ActiveRateLimits, activeLimitsAt } from './state/speed-schedule.ts'
@@ -36,49 +37,26 @@ const FILE_SCAN_INTERVAL_MS = 2000
 const FILES_PER_SCAN = 100
 const MAX_TORRENTS = 100_000
 
-export type AddOptions = {
-  readonly folder: string
-  readonly paused: boolean
-  /** Pause as soon as the metadata has been received. */
-  readonly pauseAfterMetadata: boolean
-  readonly sequential: boolean
-  readonly trackers: readonly string[]
-  readonly labels: readonly string[]
-  /** True if the torrent was just created from local files (`publish`). */
-  readonly isCreatedFromLocalFiles: boolean
+/** The fields of a new torrent's record that differ from the defaults. `folder` is its destination. */
+type NewRecord = Partial<TorrentRecord> & { readonly folder: string }
+
+type AddOptions = {
   /** For a torrent from `publish`: when the hashing of its files began, as Unix time in milliseconds. */
   readonly hashingStartedAtMs?: number
-  /** If true, the torrent may overwrite existing files when it first starts. */
-  readonly overwrite?: boolean
-  readonly customPathsByFileIndex?: TorrentRecord['customPaths'] & {}
-  readonly publishDirOrigin?: TorrentRecord['origin']
   /** The directory that holds the torrent until it is complete. By default, it downloads into `folder`. */
   readonly incompleteDir?: string | null
   /** If true, a torrent that already exists gets only missing metadata. */
   readonly keepsExisting?: boolean
   /** The files that a new torrent takes over from another client. */
   readonly importedFiles?: ImportedFiles | undefined
-  /** Further fields of a new torrent's record. They do not change a torrent that already exists. */
-  readonly initialFields?: Partial<TorrentRecord>
 }
-
-/** Default options: start immediately, with no overrides. */
-export const DEFAULT_ADD_OPTIONS: Omit<AddOptions, 'folder'> = {
-  paused: false,
-  pauseAfterMetadata: false,
-  sequential: false,
-  trackers: [],
-  labels: [],
-  isCreatedFromLocalFiles: false,
-}
-
-export type SessionOptions = { readonly context: SessionContext; readonly settingsStore: SettingsStore }
 
 export class Session {
-  readonly torrentsByInfoHash = new Map<string, TorrentHandle>()
+  readonly torrents = new Map<string, TorrentHandle>()
   readonly settingsStore: SettingsStore
-  readonly scheduler: TorrentScheduler
-  private readonly context: SessionContext
+  readonly scheduler: TorrentScheduler = new TorrentScheduler(this)
+  readonly allowedPaths: AllowedPaths
+  readonly context: SessionContext
   private activeRateLimits: ActiveRateLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
   private readonly pendingRemovals = new Map<string, Promise<unknown>>()
@@ -93,16 +71,11 @@ export class Session {
   private fileScanTimer: NodeJS.Timeout | undefined
   private isStopped = false
 
-  constructor({ context, settingsStore }: SessionOptions) {
+  constructor(context: SessionContext, settingsStore: SettingsStore, allowedPaths: AllowedPaths) {
+    this.allowedPaths = allowedPaths
     this.context = context
     this.settingsStore = settingsStore
     this.activeRateLimits = activeLimitsAt(settingsStore.settings, new Date(context.now()))
-    this.scheduler = new TorrentScheduler({
-      context,
-      settingsStore,
-      torrents: this.torrentsByInfoHash,
-      remove: (entry, data) => this.remove([entry], data),
-    })
   }
 
   /** Loads all torrents. They then start one at a time in the background. */
@@ -119,7 +92,7 @@ export class Session {
           bytes === null ? null : readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS).file!.contents
         const entry = new TorrentHandle(record, contents, this.context)
         await entry.fileManager?.loadOwnershipLedger()
-        this.torrentsByInfoHash.set(record.infoHash, entry)
+        this.torrents.set(record.infoHash, entry)
       } catch (error) {
         log.error({ torrent: record.name, reason: (error as Error).message }, 'cannot load a torrent')
       }
@@ -129,19 +102,18 @@ export class Session {
     this.intervalTimers.push(setInterval(() => void this.saveTransferCounters(), SAVE_COUNTERS_INTERVAL_MS))
     // Finish removals that a crash interrupted. They delete only files that the agent created, even if
     // `--adopted` was given, because the user may have added files since.
-    const interrupted = [...this.torrentsByInfoHash.values()].filter(({ record }) => record.removing)
+    const interrupted = [...this.torrents.values()].filter(({ record }) => record.removing)
     this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
     this.fileScanTimer = setTimeout(() => void this.scanForChangedFiles(), FILE_SCAN_INTERVAL_MS)
     void this.startAllTorrents()
   }
 
   private async startAllTorrents(): Promise<void> {
-    for (const entry of this.torrentsByInfoHash.values()) await entry.startOrStopAsConfigured()
+    for (const entry of this.torrents.values()) await entry.startOrStopAsConfigured()
   }
 
   private async scanForChangedFiles(): Promise<void> {
-    if (this.torrentsToScan.length === 0)
-      this.torrentsToScan = [...this.torrentsByInfoHash.values()].reverse()
+    if (this.torrentsToScan.length === 0) this.torrentsToScan = [...this.torrents.values()].reverse()
     for (let filesLeft = FILES_PER_SCAN; filesLeft > 0 && this.torrentsToScan.length > 0; ) {
       const checked = await this.torrentsToScan.at(-1)!.scanFilesForChanges(filesLeft)
       if (checked < filesLeft) this.torrentsToScan.pop()
@@ -151,27 +123,19 @@ export class Session {
   }
 
   private async saveTransferCounters(): Promise<void> {
-    for (const entry of this.torrentsByInfoHash.values()) await entry.saveTransferCounters()
+    for (const entry of this.torrents.values()) await entry.saveTransferCounters()
   }
 
   /**
    * Adds a torrent, or merges it into an existing one. Rejects if the agent is stopping, the torrent limit is
    * reached or saving fails.
    */
-  async add(found: TorrentSource, options: AddOptions): Promise<AddResult> {
+  async add(found: TorrentSource, fields: NewRecord, options: AddOptions = {}): Promise<AddResult> {
     const { infoHashV1, infoHashV2, name, tiers, webSeeds, file, link } = found
     const infoHash = (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
     while (this.pendingRemovals.has(infoHash)) await this.pendingRemovals.get(infoHash)
     if (this.isStopped) throw agentStoppingError()
-    const [known, ...duplicates] = this.findByInfoHashes(found)
-    if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, options)
-    if (this.torrentsByInfoHash.size >= MAX_TORRENTS)
-      throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
-    const { folder, pauseAfterMetadata, sequential, isCreatedFromLocalFiles } = options
-    const currentFolder = options.incompleteDir ?? folder
-    // `pauseAfterMetadata` pauses a torrent once it has its metadata, which for a .torrent file is
-    // immediately.
-    const paused = options.paused || (pauseAfterMetadata && file !== null)
+    const folder = options.incompleteDir ?? fields.folder
     const record: TorrentRecord = {
       ...RECORD_DEFAULTS,
       infoHash,
@@ -180,32 +144,29 @@ export class Session {
       link,
       tiers,
       webSeeds,
-      trackers: options.trackers,
       addedAt: this.context.now(),
-      folder: currentFolder,
-      finalFolder: currentFolder === folder ? null : folder,
       queueOrder: this.scheduler.nextQueueOrder(),
-      paused,
-      untilMetadata: pauseAfterMetadata,
-      sequential,
-      published: isCreatedFromLocalFiles,
-      origin: options.publishDirOrigin ?? null,
-      customPaths: options.customPathsByFileIndex ?? {},
-      labels: options.labels,
-      overwrite: options.overwrite ?? false,
-      ...options.initialFields,
+      ...fields,
+      folder,
+      finalFolder: folder === fields.folder ? null : fields.folder,
+      // A .torrent file has its metadata from the start.
+      ...(fields.untilMetadata && file !== null && { paused: true }),
     }
+    const [known, ...duplicates] = this.findByInfoHashes(found)
+    if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, record, options)
+    if (this.torrents.size >= MAX_TORRENTS)
+      throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
     const entry = new TorrentHandle(record, file?.contents ?? null, this.context)
     entry.hashingStartedAtMs = options.hashingStartedAtMs ?? null
     if (options.importedFiles) fillLedgerWithImportedFiles(entry.fileManager!.ledger, options.importedFiles)
     // Register the torrent before the first await, so that concurrent `add` commands create it only once.
-    this.torrentsByInfoHash.set(infoHash, entry)
+    this.torrents.set(infoHash, entry)
     try {
       if (file !== null) await this.context.recordStore.saveTorrentFile(infoHash, file.bytes)
       if (options.importedFiles) await entry.fileManager!.ledger.writeSnapshotIfChanged()
       await this.context.recordStore.save(entry.record)
     } catch (error) {
-      this.torrentsByInfoHash.delete(infoHash)
+      this.torrents.delete(infoHash)
       await entry.stopPermanently()
       await entry.fileManager?.releaseOwnership().catch(() => {})
       throw error
@@ -223,7 +184,7 @@ export class Session {
       keys.includes(record.infoHash) ||
       (v1 === undefined && record.infoHashV2 === v2) ||
       (v2 === undefined && record.infoHashV2 !== null && contents?.infoHashV1?.toHex() === v1)
-    const all = [...this.torrentsByInfoHash.values()].filter(matches)
+    const all = [...this.torrents.values()].filter(matches)
     return all.sort((a, b) => Number(a.contents === null) - Number(b.contents === null))
   }
 
@@ -232,9 +193,10 @@ export class Session {
     entry: TorrentHandle,
     duplicates: readonly TorrentHandle[],
     found: TorrentSource,
+    added: TorrentRecord,
     options: AddOptions,
   ): Promise<AddResult> {
-    const { folder, isCreatedFromLocalFiles, customPathsByFileIndex = {}, publishDirOrigin = null } = options
+    const { folder, published, customPaths, origin } = added
     // More trackers or web seeds would disclose a dataset.
     entry.throwIfInDataset('add')
     // A hybrid torrent can have been added twice, by one magnet link for each hash.
@@ -243,18 +205,11 @@ export class Session {
     const metadataAdded =
       found.file !== null &&
       (await entry.applyTorrentFile(found, found.file.contents.private, {
-        ...((options.paused || options.pauseAfterMetadata) && { paused: true }),
+        ...(added.paused && { paused: true }),
         // Published files are seeded from where they are.
-        ...(isCreatedFromLocalFiles && {
-          folder,
-          finalFolder: null,
-          published: isCreatedFromLocalFiles,
-          customPaths: customPathsByFileIndex,
-          origin: publishDirOrigin,
-          files: {},
-        }),
+        ...(published && { folder, finalFolder: null, published, customPaths, origin, files: {} }),
         // `overwrite` refers to the files at the destination, not to those in the incomplete directory.
-        ...(options.overwrite && {
+        ...(added.overwrite && {
           overwrite: true,
           folder: entry.record.finalFolder ?? entry.record.folder,
           finalFolder: null,
@@ -265,21 +220,23 @@ export class Session {
     if (options.keepsExisting) return result
     // A private torrent accepts new trackers only from the user.
     const urls = entry.contents?.private === true ? RECORD_DEFAULTS : found
-    const more = mergeNewTrackers(entry.record, options.trackers, urls.tiers)
+    const more = mergeNewTrackers(entry.record, added.trackers, urls.tiers)
     if (more !== null) await entry.updateRecord(more)
     const webSeeds = mergeNewWebSeeds(entry.record, found.webSeeds)
     if (webSeeds !== null) await entry.updateRecord({ webSeeds })
-    if (options.labels.length > 0) await this.updateLabels([entry], options.labels, [])
+    if (added.labels.length > 0) await this.updateLabels([entry], added.labels, [])
     return result
   }
 
-  /** Returns the torrents with these info-hashes. Throws a `CommandError` if one does not exist. */
+  /** Returns the torrent with this info-hash. Throws a `CommandError` if it does not exist. */
+  requireTorrent(infoHash: string): TorrentHandle {
+    const entry = this.torrents.get(infoHash)
+    if (entry === undefined) throw new CommandError('unknown', `unknown torrent ${infoHash}`)
+    return entry
+  }
+
   requireTorrents(infoHashes: readonly string[]): TorrentHandle[] {
-    return infoHashes.map((infoHash) => {
-      const entry = this.torrentsByInfoHash.get(infoHash)
-      if (entry === undefined) throw new CommandError('unknown', `unknown torrent ${infoHash}`)
-      return entry
-    })
+    return infoHashes.map((infoHash) => this.requireTorrent(infoHash))
   }
 
   async updateLabels(
@@ -320,7 +277,7 @@ export class Session {
     }
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record
-      this.torrentsByInfoHash.delete(infoHash)
+      this.torrents.delete(infoHash)
       const removal = Promise.all([entry.stopPermanently(), this.lastQueuedRemoval]).then(() =>
         entry.remove(data, adopted),
       )
@@ -382,7 +339,7 @@ export class Session {
   }
 
   *torrentRows(): Iterable<TorrentRow> {
-    for (const entry of this.torrentsByInfoHash.values()) yield entry.toStatusRow()
+    for (const entry of this.torrents.values()) yield entry.toStatusRow()
   }
 
   /** Stops all torrents and saves their transfer counters. */
@@ -391,7 +348,7 @@ export class Session {
     this.context.hooks.stop()
     for (const timer of this.intervalTimers) clearInterval(timer)
     clearTimeout(this.fileScanTimer)
-    await Promise.all([...this.torrentsByInfoHash.values()].map((entry) => entry.stopPermanently()))
+    await Promise.all([...this.torrents.values()].map((entry) => entry.stopPermanently()))
     await this.lastQueuedRemoval
   }
 }

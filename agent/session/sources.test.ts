@@ -12,7 +12,7 @@ import { type TestContext, test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import type { AgentClient } from '../commands/connection.ts'
-import { newAddressPolicy } from '../discovery/address-policy.ts'
+import { DIRECT_NETWORK } from '../network/network.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import { peersInMagnetLink, readTorrent, resolveTorrentSource } from './sources.ts'
@@ -185,8 +185,7 @@ test('adding a torrent by URL follows an HTTP redirect to a magnet link', async 
   })
   const found = await resolveTorrentSource(
     { kind: 'url', url: `${origin}/get` },
-    (url) => newAddressPolicy([url]),
-    'Skep/1',
+    { network: DIRECT_NETWORK, userAgent: 'Skep/1' },
   )
   assert.deepEqual([found.infoHashV1!.toHex(), found.name], [infoHash, 'film'])
   assert.deepEqual(peersInMagnetLink(found.link), [{ address: '127.0.0.1', port: 1 }])
@@ -197,7 +196,7 @@ test('downloading a .torrent file fails if the server responds with 101 Switchin
     socket.end('HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n'),
   )
   await assert.rejects(
-    resolveTorrentSource({ kind: 'url', url }, () => newAddressPolicy([url]), 'test'),
+    resolveTorrentSource({ kind: 'url', url }, { network: DIRECT_NETWORK, userAgent: 'test' }),
     /switches to another protocol/,
   )
 })

@@ -9,11 +9,11 @@ import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.t
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { CommandError } from '../api/auth/command-error.ts'
-import { type AddressPolicy, maySourceAdvertisePeer } from '../discovery/address-policy.ts'
-import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
+import { type AddressPolicy, maySourceAdvertisePeer, newAddressPolicy } from '../discovery/address-policy.ts'
 import { fetchWithLimits } from '../discovery/fetch.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import type { Candidate } from '../torrent/state/events.ts'
+import type { SessionContext } from './context.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
 /**
@@ -51,14 +51,10 @@ export type TorrentSource = {
 
 type AddCommandSource = Extract<Command, { command: 'add' }>['source']
 
-/**
- * Resolves a source. `addressPolicy` returns the address policy for a user-supplied URL. Rejects if the
- * source is invalid or cannot be downloaded.
- */
+/** Resolves a source that the user has named. Rejects if it is invalid or cannot be downloaded. */
 export async function resolveTorrentSource(
   source: AddCommandSource,
-  addressPolicy: (url: string) => AddressPolicy,
-  userAgent: string,
+  { network, userAgent }: Pick<SessionContext, 'network' | 'userAgent'>,
 ): Promise<TorrentSource> {
   switch (source.kind) {
     case 'magnet':
@@ -66,7 +62,10 @@ export async function resolveTorrentSource(
     case 'torrent':
       return readTorrent(Uint8Array.fromBase64(source.torrent))
     case 'url':
-      return await fetchTorrentFromUrl(source.url, { addressPolicy: addressPolicy(source.url), userAgent })
+      return await fetchTorrentFromUrl(source.url, {
+        addressPolicy: newAddressPolicy([source.url], network),
+        userAgent,
+      })
   }
 }
 
@@ -121,12 +120,12 @@ function stripForbiddenMagnetPeers(link: string, server: string): string {
  */
 export async function fetchTorrentFromMagnetXs(
   link: string | null,
-  { limit, ...options }: Required<FetchOptions> & { readonly limit: ConcurrencyLimit },
+  { addressPolicy, userAgent, xsDownloadLimit }: SessionContext,
+  signal: AbortSignal,
   onError: (reason: string) => void,
 ): Promise<TorrentSource | null> {
   const read = link === null ? null : readMagnet(link)
   if (!read?.ok) return null
-  const { signal } = options
   const { exactSources, infoHashV1, infoHashV2 } = read.magnet
   const urls = exactSources.filter((url) => /^https?:/i.test(url)).slice(0, MAX_XS_URLS_PER_MAGNET)
   const equals = (wanted: Uint8Array | null, response: Uint8Array | null): boolean =>
@@ -137,8 +136,8 @@ export async function fetchTorrentFromMagnetXs(
     waitMs = Math.min(2 * waitMs, MAX_XS_RETRY_DELAY_MS)
   ) {
     for (const url of urls) {
-      const found = await limit(async () =>
-        signal.aborted ? null : await fetchTorrentFromUrl(url, options),
+      const found = await xsDownloadLimit(async () =>
+        signal.aborted ? null : await fetchTorrentFromUrl(url, { addressPolicy, userAgent, signal }),
       ).catch((error: Error) => error)
       if (found === null || signal.aborted) return null
       const failed = found instanceof Error

@@ -8,7 +8,6 @@ import type {
   PeerRow,
   PieceMap,
   TorrentRow,
-  TorrentState,
   TrackerRow,
 } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
@@ -17,6 +16,7 @@ import { clientNameOf } from '@skep/wire/bittorrent/peer-id.ts'
 import { type TrackerStatus, trackerOrigin } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
+import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Peer } from '../torrent/state/peer.ts'
 import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
@@ -28,16 +28,13 @@ import type { TorrentRecord } from './state/state-store.ts'
 const MAX_LISTED_PARTIAL_PIECES = 1000
 const MAX_UINT8 = 255
 
-const hasPiece = (bits: Uint8Array, piece: number): boolean =>
-  (bits[piece >> 3]! & (0x80 >> (piece & 7))) !== 0
-
 /** Returns how many bytes between the torrent offsets `from` and `to` lie in verified pieces. */
 function verifiedBytes({ pieceLengthBytes }: Contents, have: Uint8Array, from: number, to: number): number {
   let bytes = 0
   for (let at = from; at < to; ) {
     const piece = Math.floor(at / pieceLengthBytes)
     const end = Math.min(to, (piece + 1) * pieceLengthBytes)
-    if (hasPiece(have, piece)) bytes += end - at
+    if (hasBit(have, piece)) bytes += end - at
     at = end
   }
   return bytes
@@ -49,7 +46,7 @@ export function bytesLeftToAnnounce({ torrent }: TorrentRun): number {
   const { piecesCount } = contents
   return hasAllPieces
     ? 0
-    : totalBytesOfPieces(contents, piecesCount - verifiedPieceCount, !hasPiece(have, piecesCount - 1))
+    : totalBytesOfPieces(contents, piecesCount - verifiedPieceCount, !hasBit(have, piecesCount - 1))
 }
 
 /**
@@ -70,31 +67,34 @@ export const transferTotalsOf = (
   uploadedBytes: uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
 })
 
-export type TorrentRowInput = {
+type TorrentRowInput = Pick<
+  TorrentRow,
+  'state' | 'problem' | 'slowed' | 'goalReached' | 'path' | 'queuePosition' | 'peers'
+> & {
   readonly record: TorrentRecord
   readonly contents: Contents | null
   /** The running torrent with its peer connections, or null if it is not running. */
   readonly runningTorrent: TorrentRun | null
   /** Bitfield of the verified pieces when the torrent last ran, or null if it has never run. */
   readonly bitfieldWhenStopped: Uint8Array | null
-  readonly state: TorrentState
   /** Progress from 0 to 1 while the state is `checking`. */
   readonly checkProgress: number
-  readonly errorMessage: string | null
-  readonly isSlowSeeding: boolean
-  readonly isSlowedByGoal: boolean
   readonly activity: TorrentActivity
-  readonly contentPath: string | null
-  readonly queuePosition: number | null
   readonly trackerStatuses: readonly TrackerStatus[]
-  /** Number of connected peers. */
-  readonly peerCount: number
-  readonly downloadedBytes: number
-  readonly uploadedBytes: number
 }
 
 export function torrentRow(input: TorrentRowInput): TorrentRow {
-  const { record, contents, runningTorrent, state, trackerStatuses, activity } = input
+  const {
+    record,
+    contents,
+    runningTorrent,
+    bitfieldWhenStopped,
+    state,
+    checkProgress,
+    trackerStatuses,
+    activity,
+    ...fields
+  } = input
   let [down, up, connectedSeeds] = [0, 0, 0]
   for (const peer of runningTorrent?.torrent.peers.values() ?? []) {
     down += peer.downloadBytesPerSecond
@@ -103,7 +103,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
   }
   const sizeBytes = contents === null ? 0 : unskippedFilesBytes(contents, record.files)
   const bytesLeft = contents === null ? 0 : Math.min(sizeBytes, missingWantedBytes(contents, input))
-  const known = runningTorrent !== null || input.bitfieldWhenStopped !== null
+  const known = runningTorrent !== null || bitfieldWhenStopped !== null
   const progress = !known
     ? Number(record.completedAt !== null)
     : sizeBytes === 0
@@ -112,17 +112,15 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
   const firstTrackerUrl = record.tiers[0]?.[0] ?? record.trackers[0]
   const working = trackerStatuses.filter((tracker) => tracker.state === 'working')
   return {
+    ...fields,
+    ...transferTotalsOf(record, runningTorrent),
     name: displayName(record.name),
     infoHash: record.infoHash,
     state,
     sizeBytes,
-    downloadedBytes: input.downloadedBytes,
-    uploadedBytes: input.uploadedBytes,
-    problem: input.errorMessage ?? runningTorrent?.torrent.diskError ?? null,
-    progress: state === 'checking' ? input.checkProgress : progress,
+    progress: state === 'checking' ? checkProgress : progress,
     downBytesPerSecond: Math.round(down),
     upBytesPerSecond: Math.round(up),
-    peers: input.peerCount,
     seeders: working.length === 0 ? null : Math.max(...working.map(({ seeders }) => seeders)),
     leechers: working.length === 0 ? null : Math.max(...working.map(({ leechers }) => leechers)),
     secondsLeft: state === 'downloading' && down > 0 ? Math.ceil(bytesLeft / down) : null,
@@ -130,12 +128,10 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     completedAt: record.completedAt,
     private: contents?.private ?? false,
     sequential: record.sequential,
-    slowed: input.isSlowSeeding,
     labels: record.labels,
     downLimit: record.downLimit,
     upLimit: record.upLimit,
     folder: record.folder,
-    path: input.contentPath,
     finalFolder: record.finalFolder,
     category: record.category,
     infoHashV2: record.infoHashV2,
@@ -143,10 +139,8 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     leftBytes: known || record.published || record.completedAt !== null ? bytesLeft : sizeBytes,
     tracker: firstTrackerUrl === undefined ? null : trackerOrigin(firstTrackerUrl),
     connectedSeeds,
-    queuePosition: input.queuePosition,
     forced: record.forced,
     goal: record.goal,
-    goalReached: record.stoppedByGoal || input.isSlowedByGoal,
     seedingSeconds: activity.seedingSeconds,
     seedingSince: activity.seedingSince,
     lastActiveAt: activity.lastActiveAt,
@@ -167,7 +161,7 @@ function missingWantedBytes(
   }
   if (bitfieldWhenStopped === null) return 0
   const wanted = priorityOfPieces(contents, numericFilePriorities(contents, record.files))
-  const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasPiece(bitfieldWhenStopped, piece)
+  const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasBit(bitfieldWhenStopped, piece)
   let count = 0
   for (let piece = 0; piece <= last; piece++) if (isMissing(piece)) count++
   return totalBytesOfPieces(contents, count, count > 0 && isMissing(last))

@@ -23,7 +23,8 @@ import {
   type TorrentFilesOptions,
 } from '../storage/store.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
-import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
+import type { SessionContext } from './context.ts'
+import type { TorrentRecord } from './state/state-store.ts'
 
 /** Metadata with the v2 piece layers, if they are known. */
 type MetadataWithPieceLayers = Contents & { readonly pieceLayers?: ReadonlyMap<string, Uint8Array> }
@@ -38,14 +39,14 @@ export type FileOperationControls = Pick<TorrentFilesOptions, 'signal' | 'progre
 
 export class TorrentFiles {
   readonly ledger: OwnershipLedger
-  private readonly owningTorrent: OwningTorrent
+  private readonly owner: OwningTorrent
   private readonly disk: SharedDiskResources
   private readonly resumeDataPath: string
 
   /** The torrent's metadata must already be known. */
-  constructor(owner: OwningTorrent, disk: SharedDiskResources, recordStore: TorrentRecordStore) {
+  constructor(owner: OwningTorrent, { peerManager: { disk }, recordStore }: SessionContext) {
     const { infoHash } = owner.record
-    this.owningTorrent = owner
+    this.owner = owner
     this.disk = disk
     this.resumeDataPath = recordStore.resumeDataPath(infoHash)
     this.ledger = new OwnershipLedger(owner.contents!, recordStore.ownershipLedgerPath(infoHash))
@@ -55,7 +56,7 @@ export class TorrentFiles {
   /** Loads the file ownership ledger. */
   async loadOwnershipLedger(): Promise<void> {
     const { ledger } = this
-    const { folder, previousFolders, published } = this.owningTorrent.record
+    const { folder, previousFolders, published } = this.owner.record
     await ledger.load()
     if (previousFolders.length > 0) this.disk.registry.reserveMoveTargets(ledger, folder)
     if (published && !ledger.hasFinalPaths) {
@@ -63,7 +64,7 @@ export class TorrentFiles {
       // so that other torrents do not change or delete them before this one starts.
       ledger.setTentativePaths(
         folder,
-        await preferredFilePaths(ledger.contents, folder, this.customPathsByFileIndex),
+        await preferredFilePaths(ledger.contents, folder, this.owner.record.customPaths),
         'published',
       )
       ledger.hasFinalPaths = true
@@ -74,12 +75,12 @@ export class TorrentFiles {
    * The options for opening this torrent's storage: ownership ledger, resume data path and file selection.
    */
   get storeOptions(): StoreOptions {
-    const { record } = this.owningTorrent
+    const { record } = this.owner
     return {
       ledger: this.ledger,
       resumeDataPath: this.resumeDataPath,
-      customPathsByFileIndex: this.customPathsByFileIndex,
-      isCreatedFromLocalFiles: record.published,
+      customPaths: record.customPaths,
+      published: record.published,
       isFileWanted: (file) => record.files[file] !== 'skip',
     }
   }
@@ -93,7 +94,7 @@ export class TorrentFiles {
   isDownloadingInto(path: string): boolean {
     const { ledger } = this
     const { contents, verifiedBitfield } = ledger
-    const { completedAt, files: priorities } = this.owningTorrent.record
+    const { completedAt, files: priorities } = this.owner.record
     const layout = new FileLayout(contents)
     return contents.files.some((_, file) => {
       if (!ledger.hasFinalPaths || !isWritableRole(ledger.files[file]!.role) || priorities[file] === 'skip')
@@ -113,7 +114,7 @@ export class TorrentFiles {
   relativePathOnDisk(file: number): string | undefined {
     const path = this.ledger.hasFinalPaths
       ? this.ledger.files[file]!.path
-      : this.owningTorrent.record.customPaths[file]
+      : this.owner.record.customPaths[file]
     return path?.replaceAll(sep, '/')
   }
 
@@ -131,7 +132,7 @@ export class TorrentFiles {
   /** True if the directory `root` has an entry with the name of the torrent's file or top-level directory. */
   async isNameTakenIn(root: string): Promise<boolean> {
     if (!(await exists(root))) return false
-    const [first] = await preferredFilePaths(this.ledger.contents, root, this.customPathsByFileIndex)
+    const [first] = await preferredFilePaths(this.ledger.contents, root, this.owner.record.customPaths)
     return await exists(join(root, firstPathComponent(first!)))
   }
 
@@ -154,11 +155,11 @@ export class TorrentFiles {
   ): Promise<KeptFile[]> {
     if (this.ledger.hasFinalPaths)
       return await renameTorrentFile(await this.loadTorrentData(operation), file, name)
-    const { folder } = this.owningTorrent.record
+    const { folder } = this.owner.record
     await onPlanned(
       await validatedPathForNewName(
         folder,
-        await preferredFilePaths(this.ledger.contents, folder, this.customPathsByFileIndex),
+        await preferredFilePaths(this.ledger.contents, folder, this.owner.record.customPaths),
         file,
         name,
       ),
@@ -174,7 +175,7 @@ export class TorrentFiles {
     operation: FileOperationControls,
     onConflict: (message: string) => void,
   ): Promise<number[]> {
-    const { filesWithSuffix, files: priorities } = this.owningTorrent.record
+    const { filesWithSuffix, files: priorities } = this.owner.record
     for (const file of filesWithSuffix) {
       const name = /^(.+)\.(part|!qB)$/.exec(basename(this.ledger.files[file]!.path))?.[1]
       if (name === undefined || priorities[file] === 'skip') continue
@@ -193,9 +194,9 @@ export class TorrentFiles {
    * hold the torrent's data.
    */
   async deleteDataFiles(includePreexistingFiles: boolean): Promise<FileDeletionResult> {
-    return await deleteFiles(await this.loadTorrentData({}), this.owningTorrent.record.folder, {
+    return await deleteFiles(await this.loadTorrentData({}), this.owner.record.folder, {
       includePreexistingFiles,
-      customPathsByFileIndex: this.customPathsByFileIndex,
+      customPaths: this.owner.record.customPaths,
     })
   }
 
@@ -210,14 +211,8 @@ export class TorrentFiles {
     await this.ledger.delete()
   }
 
-  private get customPathsByFileIndex(): Map<number, string> {
-    return new Map(
-      Object.entries(this.owningTorrent.record.customPaths).map(([file, path]) => [Number(file), path]),
-    )
-  }
-
   private loadTorrentData(operation: FileOperationControls): Promise<TorrentFilesContext> {
-    const contents = this.owningTorrent.contents!
+    const contents = this.owner.contents!
     const { infoHashV2, pieceLayers = new Map() } = contents
     const roots = infoHashV2 === null ? {} : { v2PieceRoots: new PieceRoots(contents, pieceLayers, hash) }
     return loadTorrentFilesContext(contents, this.disk, { ...this.storeOptions, ...operation, ...roots })

@@ -88,7 +88,7 @@ export class TorrentHandle {
   hashingStartedAtMs: number | null = null
   readonly eventLog: EventLog
   readonly activity: TorrentActivity
-  private readonly sessionContext: SessionContext
+  private readonly context: SessionContext
   private queueStatus: QueueStatus = NOT_IN_QUEUE
   /** Why the move out of the incomplete directory failed, or null. The torrent seeds where it is. */
   private finalMoveError: string | null = null
@@ -135,24 +135,23 @@ export class TorrentHandle {
   /** Tail of the queue that serializes lifecycle operations. */
   private lastLifecycleTask: Promise<void> = Promise.resolve()
 
-  constructor(record: TorrentRecord, contents: KnownMetadata | null, shared: SessionContext) {
+  constructor(record: TorrentRecord, contents: KnownMetadata | null, context: SessionContext) {
     this.record = record
     this.contents = contents
-    this.sessionContext = shared
-    this.eventLog = new EventLog(shared.now)
+    this.context = context
+    this.eventLog = new EventLog(context.now)
     this.activity = new TorrentActivity(record)
     this.lastSavedSeedingSeconds = record.seedingSeconds
     // Repeat an interrupted `verify`, but without `--overwrite`: the user may have edited the files since.
     this.pendingRecheck = record.verifying ? { overwrite: false } : null
     this.needsReopen = contents !== null && record.previousFolders.length > 0
-    this.fileManager =
-      contents === null ? null : new TorrentFiles(this, shared.peerManager.disk, shared.recordStore)
+    this.fileManager = contents === null ? null : new TorrentFiles(this, context)
   }
 
   /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two, and a dataset a secret one. */
   get infoHashes(): Uint8Array[] {
     if (this.record.datasetRole === 'version')
-      return [this.sessionContext.datasetAccess.swarmIdOf(this.record.infoHash)]
+      return [this.context.datasetAccess.swarmIdOf(this.record.infoHash)]
     return this.contents === null ? handshakeInfoHashes(this.record) : swarmHashes(this.contents)
   }
 
@@ -165,7 +164,7 @@ export class TorrentHandle {
     this.cachedStatusRow = null
     if (changed.trackers !== undefined) this.peerDiscovery?.updateTrackers(this.record)
     if (changed.webSeeds !== undefined) this.runningTorrent?.webSeeds?.add(changed.webSeeds)
-    if (!this.isRemoved) await this.sessionContext.recordStore.save(this.record)
+    if (!this.isRemoved) await this.context.recordStore.save(this.record)
   }
 
   /**
@@ -174,7 +173,7 @@ export class TorrentHandle {
    */
   private async updateRecordOrLogError(changed: Partial<TorrentRecord>): Promise<void> {
     await this.updateRecord(changed).catch(({ message }: Error) =>
-      this.sessionContext.log.warn({ torrent: this.record.name }, message),
+      this.context.log.warn({ torrent: this.record.name }, message),
     )
   }
 
@@ -225,10 +224,9 @@ export class TorrentHandle {
     const run = this.runningTorrent
     const hasChanged = this.activity.update(nowMs, {
       isRunning: run !== null || this.metadataDownload !== null,
-      isSeeding: run?.isComplete === true && this.sessionContext.network.isUp,
+      isSeeding: run?.isComplete === true && this.context.network.isUp,
       isDiscoverable,
-      downloadedBytes: this.record.downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
-      uploadedBytes: this.record.uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
+      ...transferTotalsOf(this.record, run),
     })
     if (hasChanged) this.cachedStatusRow = null
     if (this.hasTemporaryPaths ? run?.isComplete : this.awaitsHook) void this.finishDownload()
@@ -268,14 +266,14 @@ export class TorrentHandle {
             await this.moveFiles(files, this.record.finalFolder, operation, true)
         })
       if (!this.awaitsHook) return
-      this.hasHookFailed = !(await this.sessionContext.hooks.run('complete', this))
+      this.hasHookFailed = !(await this.context.hooks.run('complete', this))
       if (!this.hasHookFailed) await this.updateRecordOrLogError({ completionHookDue: false })
     } catch (error) {
       if (!this.shouldRun || !this.hasTemporaryPaths) return
       this.finalMoveError = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
       this.cachedStatusRow = null
       this.eventLog.add('failed', this.finalMoveError)
-      this.sessionContext.log.warn({ torrent: this.record.name }, this.finalMoveError)
+      this.context.log.warn({ torrent: this.record.name }, this.finalMoveError)
     } finally {
       this.isFinishingDownload = false
     }
@@ -285,7 +283,7 @@ export class TorrentHandle {
   markResumed(forced: boolean): Promise<void> {
     this.finalMoveError = null
     this.hasHookFailed = false
-    if (this.record.paused) this.activity.resetIdleTime(this.sessionContext.now())
+    if (this.record.paused) this.activity.resetIdleTime(this.context.now())
     return this.updateRecord({ paused: false, untilMetadata: false, stoppedByGoal: false, forced })
   }
 
@@ -483,7 +481,7 @@ export class TorrentHandle {
   /** Restricts the peers of a torrent that belongs to a dataset. */
   private readonly admitsPeer = (address: string): boolean =>
     this.record.datasetRole === null ||
-    this.sessionContext.datasetAccess.admitsPeer(this.record.datasetRole, address)
+    this.context.datasetAccess.admitsPeer(this.record.datasetRole, address)
 
   private get shouldRun(): boolean {
     return !this.isStoppedPermanently && !this.record.paused && !this.queueStatus.isQueued
@@ -495,7 +493,7 @@ export class TorrentHandle {
     const { infoHash, infoHashV2, link } = this.record
     const isV2 = infoHashV2?.startsWith(infoHash) === true
     this.errorMessage = null
-    this.metadataDownload = this.sessionContext.peerManager.startMetadataDownload({
+    this.metadataDownload = this.context.peerManager.startMetadataDownload({
       admitsPeer: this.admitsPeer,
       infoHashV1: isV2 ? null : Uint8Array.fromHex(infoHash),
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
@@ -506,11 +504,9 @@ export class TorrentHandle {
     })
     this.startDiscovery(false)
     this.metadataDownload.addPeerCandidates('manual', peersInMagnetLink(link))
-    const { addressPolicy, userAgent, magnetXsDownloadLimit: limit } = this.sessionContext
-    const options = { addressPolicy, userAgent, limit, signal: this.metadataDownload.signal }
-    void fetchTorrentFromMagnetXs(link, options, (reason) => this.eventLog.add('source-error', reason)).then(
-      (found) => found && this.onMetadata(found),
-    )
+    void fetchTorrentFromMagnetXs(link, this.context, this.metadataDownload.signal, (reason) =>
+      this.eventLog.add('source-error', reason),
+    ).then((found) => found && this.onMetadata(found))
   }
 
   /** Handles metadata that peers have sent, or a .torrent file from the magnet link's `xs` URL. */
@@ -520,7 +516,7 @@ export class TorrentHandle {
       else await this.setMetadata(source, buildTorrentFile(source, this.record.tiers), () => ({}))
     } catch (error) {
       if (this.contents === null) this.markFailed(error as Error)
-      else this.sessionContext.log.warn({ torrent: this.record.name }, (error as Error).message)
+      else this.context.log.warn({ torrent: this.record.name }, (error as Error).message)
     }
   }
 
@@ -540,7 +536,7 @@ export class TorrentHandle {
       this.peerDiscovery?.stop()
       this.peerDiscovery = null
       if (contents.private && this.metadataDownload !== null) {
-        this.sessionContext.peerManager.stopMetadataDownload(this.metadataDownload)
+        this.context.peerManager.stopMetadataDownload(this.metadataDownload)
         this.metadataDownload = null
       }
       return { ...mergeTorrentFileUrls(this.record, found, replaceTrackers), ...changed }
@@ -559,16 +555,12 @@ export class TorrentHandle {
     if (this.contents !== null) return Promise.resolve(false)
     const done = this.lastLifecycleTask.then(async () => {
       if (this.contents !== null || this.isStoppedPermanently) return false
-      await this.sessionContext.recordStore.saveTorrentFile(this.record.infoHash, torrent)
+      await this.context.recordStore.saveTorrentFile(this.record.infoHash, torrent)
       const { link, paused, untilMetadata } = this.record
       this.contents = contents
-      this.fileManager = new TorrentFiles(
-        this,
-        this.sessionContext.peerManager.disk,
-        this.sessionContext.recordStore,
-      )
+      this.fileManager = new TorrentFiles(this, this.context)
       this.errorMessage = null
-      this.sessionContext.log.info({ torrent: contents.name }, 'metadata received')
+      this.context.log.info({ torrent: contents.name }, 'metadata received')
       this.eventLog.add('metadata')
       const saved = this.updateRecord({
         name: contents.name,
@@ -593,7 +585,7 @@ export class TorrentHandle {
     if (!this.fileManager!.ledger.hasFinalPaths) this.restart()
     const { infoHash, tiers } = this.record
     // If saving fails, the piece layers are requested from peers again after a restart.
-    await this.sessionContext.recordStore
+    await this.context.recordStore
       .saveTorrentFile(infoHash, buildTorrentFile(contents, tiers))
       .catch(() => {})
   }
@@ -601,14 +593,13 @@ export class TorrentHandle {
   private async stopTransfers(): Promise<void> {
     this.peerDiscovery?.stop()
     this.peerDiscovery = null
-    if (this.metadataDownload !== null)
-      this.sessionContext.peerManager.stopMetadataDownload(this.metadataDownload)
+    if (this.metadataDownload !== null) this.context.peerManager.stopMetadataDownload(this.metadataDownload)
     this.metadataDownload = null
     if (this.runningTorrent !== null) await this.closeRunningTorrent(this.runningTorrent)
     if (this.isStoppedPermanently) return
     this.eventLog.add(this.record.paused ? 'paused' : 'queued')
     this.bitfieldWhenStopped ??= (await this.fileManager?.loadSavedBitfield()) ?? null
-    this.peerDiscovery = startPeriodicScrape(this.sessionContext, {
+    this.peerDiscovery = startPeriodicScrape(this.context, {
       infoHashes: this.infoHashes,
       isPrivate: this.contents?.private ?? false,
       record: this.record,
@@ -652,7 +643,7 @@ export class TorrentHandle {
     }
     if (this.record.verifying && this.pendingRecheck === null)
       await this.updateRecordOrLogError({ verifying: false })
-    if (metadataDownload !== null) this.sessionContext.peerManager.stopMetadataDownload(metadataDownload)
+    if (metadataDownload !== null) this.context.peerManager.stopMetadataDownload(metadataDownload)
     this.metadataDownload = null
     this.fileOperationAborter = null
   }
@@ -676,7 +667,7 @@ export class TorrentHandle {
     const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
     this.eventLog.add('conflict', message)
     this.cachedStatusRow = null
-    this.sessionContext.log.warn({ torrent: this.record.name }, message)
+    this.context.log.warn({ torrent: this.record.name }, message)
   }
 
   private async startRunningTorrent(
@@ -684,10 +675,10 @@ export class TorrentHandle {
     operation: FileOperationControls,
     recheck: TorrentHandle['pendingRecheck'],
   ): Promise<void> {
-    const { infoHashes, metadataDownload, hashingStartedAtMs, sessionContext } = this
+    const { infoHashes, metadataDownload, hashingStartedAtMs, context } = this
     const priorities = this.record.files
     this.hashingStartedAtMs = null
-    this.runningTorrent = await sessionContext.peerManager.openTorrent({
+    this.runningTorrent = await context.peerManager.openTorrent({
       ...this.fileManager!.storeOptions,
       ...operation,
       infoHashes,
@@ -703,10 +694,8 @@ export class TorrentHandle {
       webSeeds: {
         urls: this.record.webSeeds,
         addressPolicy:
-          this.record.datasetRole === null
-            ? sessionContext.addressPolicy
-            : sessionContext.datasetAccess.originPolicy,
-        userAgent: sessionContext.userAgent,
+          this.record.datasetRole === null ? context.addressPolicy : context.datasetAccess.originPolicy,
+        userAgent: context.userAgent,
       },
       events: this.createRunCallbacks(contents),
       onFileNameConflict: (from, to) => this.onFileNameConflict(from, to),
@@ -725,14 +714,14 @@ export class TorrentHandle {
       this.runningTorrent.torrent.hasAllPieces &&
       this.record.completedAt === null
     if (this.shouldRun) this.startDiscovery(contents.private)
-    if (this.shouldRun) addDhtNodes(this.sessionContext, contents)
+    if (this.shouldRun) addDhtNodes(this.context, contents)
     this.runningTorrent.addPeerCandidates('manual', peersInMagnetLink(this.record.link))
     this.runningTorrent.addPeerCandidates('resume', this.record.recentPeers)
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     if (this.runningTorrent.torrent.hasAllPieces && this.record.completedEvent === 'waiting')
       await this.updateRecordOrLogError({
         completedEvent: 'done',
-        ...(found && { completedAt: this.sessionContext.now() }),
+        ...(found && { completedAt: this.context.now() }),
       })
     else if (found) await this.onDownloadComplete()
   }
@@ -740,7 +729,7 @@ export class TorrentHandle {
   private markFailed({ message }: Error): void {
     this.errorMessage = message
     this.eventLog.add('failed', message)
-    this.sessionContext.log.warn({ torrent: this.record.name, reason: this.errorMessage }, 'torrent failed')
+    this.context.log.warn({ torrent: this.record.name, reason: this.errorMessage }, 'torrent failed')
   }
 
   private async closeRunningTorrent(run: TorrentRun): Promise<void> {
@@ -749,14 +738,14 @@ export class TorrentHandle {
     this.runningTorrent = null
     // Copy the verified pieces and transfer totals before closing, so that the status never shows a decrease.
     this.bitfieldWhenStopped = run.torrent.have
-    const [totals, nowMs] = [transferTotalsOf(this.record, run), this.sessionContext.now()]
+    const [totals, nowMs] = [transferTotalsOf(this.record, run), this.context.now()]
     this.activity.update(nowMs, { ...totals, isRunning: false, isSeeding: false, isDiscoverable: false })
     const saved = this.updateRecordOrLogError({
       ...totals,
       ...this.activity.fieldsToSave(nowMs),
       recentPeers: peersToSaveForNextStart(run),
     })
-    await this.sessionContext.peerManager.closeTorrent(run)
+    await this.context.peerManager.closeTorrent(run)
     await saved
   }
 
@@ -765,7 +754,7 @@ export class TorrentHandle {
     const { runningTorrent } = this
     if (runningTorrent === null) return
     const transferBytes = runningTorrent.torrent.downloadedBytes + runningTorrent.torrent.uploadedBytes
-    const times = this.activity.fieldsToSave(this.sessionContext.now())
+    const times = this.activity.fieldsToSave(this.context.now())
     if (
       transferBytes === this.lastSavedTransferBytes &&
       times.seedingSeconds < this.lastSavedSeedingSeconds + SAVE_SEEDING_TIME_AFTER_SECONDS
@@ -779,7 +768,7 @@ export class TorrentHandle {
       ...transferTotalsOf(this.record, runningTorrent),
       recentPeers: peersToSaveForNextStart(runningTorrent),
     }
-    await this.sessionContext.recordStore.save({ ...this.record, ...counted }).catch(() => {})
+    await this.context.recordStore.save({ ...this.record, ...counted }).catch(() => {})
   }
 
   /** Stops the torrent for the rest of this process, at removal or agent shutdown. */
@@ -799,7 +788,7 @@ export class TorrentHandle {
     const failed = (error: Error): FileDeletionResult => ({ deleted: 0, kept: [], error })
     const deletion = deleteData ? await this.fileManager?.deleteDataFiles(includeAdopted).catch(failed) : null
     await this.fileManager?.releaseOwnership()
-    await this.sessionContext.recordStore.deleteTorrentState(this.record.infoHash)
+    await this.context.recordStore.deleteTorrentState(this.record.infoHash)
     return deletion ?? null
   }
 
@@ -892,7 +881,7 @@ export class TorrentHandle {
 
   /** Returns the .torrent file and its metadata. Rejects while only the info-hash is known. */
   async torrentFile(): Promise<{ readonly contents: Contents; readonly bytes: Uint8Array }> {
-    const bytes = await this.sessionContext.recordStore.readTorrentFile(this.record.infoHash)
+    const bytes = await this.context.recordStore.readTorrentFile(this.record.infoHash)
     if (bytes === null || this.contents === null) throw metadataUnknownError()
     return { contents: this.contents, bytes }
   }
@@ -905,7 +894,7 @@ export class TorrentHandle {
     const { infoHashes, peerDiscovery: seeking } = this
     if (seeking?.isPrivate === isPrivate && seeking.infoHashes.length === infoHashes.length) return
     seeking?.stop()
-    this.peerDiscovery = startPeerDiscovery(this.sessionContext, {
+    this.peerDiscovery = startPeerDiscovery(this.context, {
       infoHashes,
       isPrivate,
       record: this.record,
@@ -915,7 +904,7 @@ export class TorrentHandle {
       onPeers: (source, peers) => this.addCandidatePeers(source, peers),
       onTrackerStatusChange: () => {
         this.cachedStatusRow = null
-        this.eventLog.recordTrackerStatus(this.peerDiscovery?.trackerStatuses() ?? [])
+        this.eventLog.recordTrackerStatus(this.trackerStatuses())
       },
     })
   }
@@ -956,9 +945,9 @@ export class TorrentHandle {
   private async onDownloadComplete(): Promise<void> {
     if (this.needsCompletedAnnounce) this.peerDiscovery?.completed()
     if (this.record.completedAt !== null) return
-    this.sessionContext.log.info({ torrent: this.record.name }, 'complete')
+    this.context.log.info({ torrent: this.record.name }, 'complete')
     this.eventLog.add('complete')
-    const { now, hooks } = this.sessionContext
+    const { now, hooks } = this.context
     // A crash can lose the byte count.
     const wasDownloaded =
       this.record.completedEvent === 'due' ||
@@ -1009,10 +998,10 @@ export class TorrentHandle {
     )
       return cachedStatusRow
     this.pieceCountOfCachedRow = pieces
-    const { record, contents, bitfieldWhenStopped, state, activity, isSlowedByGoal } = this
+    const { record, contents, bitfieldWhenStopped, state, activity } = this
     const checkProgress = runningTorrent?.finalCheckProgress ?? this.checkProgress
-    const trackerStatuses = this.peerDiscovery?.trackerStatuses() ?? []
-    const peerCount = runningTorrent?.torrent.peers.size ?? this.metadataDownload?.connections.size ?? 0
+    const trackerStatuses = this.trackerStatuses()
+    const peers = runningTorrent?.torrent.peers.size ?? this.metadataDownload?.connections.size ?? 0
     const next = torrentRow({
       record,
       contents,
@@ -1020,15 +1009,14 @@ export class TorrentHandle {
       bitfieldWhenStopped,
       state,
       checkProgress,
-      errorMessage: this.errorMessage ?? this.finalMoveError,
+      problem: this.errorMessage ?? this.finalMoveError ?? runningTorrent?.torrent.diskError ?? null,
       activity,
-      isSlowedByGoal,
-      contentPath: this.fileManager?.contentPath ?? null,
+      goalReached: record.stoppedByGoal || this.isSlowedByGoal,
+      path: this.fileManager?.contentPath ?? null,
       queuePosition: this.queueStatus.position,
       trackerStatuses,
-      peerCount,
-      ...transferTotalsOf(record, runningTorrent),
-      isSlowSeeding: this.slowSeedingBytesPerSecond !== null,
+      peers,
+      slowed: this.slowSeedingBytesPerSecond !== null,
     })
     if (
       cachedStatusRow === null ||
@@ -1046,7 +1034,7 @@ export class TorrentHandle {
       ...(isRequested('files') && { files: contents === null ? [] : this.fileRows(contents) }),
       ...(isRequested('peers') && { peers: runningTorrent === null ? [] : peerRows(runningTorrent, record) }),
       ...(isRequested('trackers') && {
-        trackers: trackerRows(this.peerDiscovery?.trackerStatuses() ?? [], this.sessionContext.now()),
+        trackers: trackerRows(this.trackerStatuses(), this.context.now()),
       }),
       ...(isRequested('trackers') && { webSeeds: runningTorrent?.webSeeds?.statusRows ?? [] }),
       ...(isRequested('info') &&

@@ -11,6 +11,7 @@ import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 import { hostPortOf } from '../discovery/address-policy.ts'
 import type { SessionContext } from './context.ts'
+import type { Session } from './session.ts'
 
 const TRACKER_API_PATH_PREFIX = '/skep.tracker.v1.Tracker/'
 const API_CALL_TIMEOUT_MS = 10_000
@@ -26,8 +27,6 @@ const NO_API_HTTP_STATUSES: readonly unknown[] = [404, 405, 501]
  */
 const NAME_REPORT_INTERVAL_MS = 10 * 60_000
 
-type ApiCallContext = Pick<SessionContext, 'peerManager' | 'signer' | 'log' | 'network'>
-
 /** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and its passkey or null. */
 export type ApiEndpoint = { readonly origin: string; readonly passkey: string | null }
 
@@ -40,7 +39,7 @@ export function distinctApiEndpoints(origins: readonly string[], urls: readonly 
 }
 
 export function reportPublishedTorrent(
-  caller: ApiCallContext,
+  context: SessionContext,
   services: readonly ApiEndpoint[],
   metainfo: Metainfo,
 ): void {
@@ -53,12 +52,12 @@ export function reportPublishedTorrent(
     private: metainfo.private,
   }
   const reportTo = async (service: ApiEndpoint): Promise<void> => {
-    const { network, peerManager } = caller
+    const { network, peerManager } = context
     // `Publish` also registers the agent as a seeder, so it needs the same port as an announce.
     const [address = ''] = await network.lookup(hostPortOf(service.origin)?.host ?? '').catch(() => [])
     const port = network.announcedPort(peerManager.listenPort, address)
     for (const infoHash of swarmHashes(metainfo))
-      void callTrackerApi(caller, service, 'Publish', { ...request, port, infoHash: infoHash.toBase64() })
+      void callTrackerApi(context, service, 'Publish', { ...request, port, infoHash: infoHash.toBase64() })
   }
   for (const service of services) void reportTo(service)
 }
@@ -69,22 +68,25 @@ export function reportPublishedTorrent(
  * and the next torrent. It gives up on servers that lack the method.
  */
 export function startReportingAgentName(
-  caller: ApiCallContext,
+  session: Session,
   services: readonly ApiEndpoint[],
   peerName: string,
-  torrents: () => Iterable<TorrentRow>,
 ): () => void {
   const ended = new AbortController()
   const reportTo = async (service: ApiEndpoint): Promise<void> => {
     let [waitMs, failures] = [FIRST_NAME_REPORT_RETRY_MS, 0]
     while (await setTimeout(waitMs, true, { signal: ended.signal }).catch(() => false)) {
-      const announced = [...torrents()].filter(isActivePublicTorrent)
+      const announced = [...session.torrentRows()].filter(isActivePublicTorrent)
       const infoHash = announced[failures % announced.length]?.infoHash.slice(0, 40)
       if (infoHash === undefined) {
         waitMs = Math.min(2 * waitMs, MAX_IDLE_RETRY_MS)
         continue
       }
-      const outcome = await callTrackerApi(caller, service, 'Announce', { peerName, infoHash, numwant: 0 })
+      const outcome = await callTrackerApi(session.context, service, 'Announce', {
+        peerName,
+        infoHash,
+        numwant: 0,
+      })
       if (NO_API_HTTP_STATUSES.includes(outcome)) return
       if (outcome !== 200) failures++
       waitMs = Math.min(
@@ -102,7 +104,7 @@ const isActivePublicTorrent = (row: TorrentRow): boolean =>
 
 /** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */
 async function callTrackerApi(
-  { peerManager, signer, log, network }: ApiCallContext,
+  { peerManager, signer, log, network }: SessionContext,
   { origin, passkey }: ApiEndpoint,
   method: string,
   request: object,

@@ -6,12 +6,9 @@ import { dirname, resolve } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { Datasets } from '../datasets/datasets.ts'
-import { newAddressPolicy } from '../discovery/address-policy.ts'
 import type { AgentConfig } from '../options.ts'
-import type { SessionContext } from '../session/context.ts'
 import { CommandHandler } from '../session/handlers.ts'
-import { DEFAULT_ADD_OPTIONS, Session } from '../session/session.ts'
-import type { TorrentSource } from '../session/sources.ts'
+import { Session } from '../session/session.ts'
 import { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { agentStoppingError } from '../session/state/errors.ts'
 import { SettingsStore } from '../session/state/settings.ts'
@@ -93,31 +90,20 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
       { ...context, config: { ...config, listenPort, dht, encryption } },
       boundary,
     )
-    const session = new Session({ context: shared, settingsStore })
+    const session = new Session(shared, settingsStore, allowedPaths)
     await session.loadAndStartTorrents()
     shutdownCleanups.push(() => session.stop())
     if (config.qbittorrentApi)
       await allowedPaths.resolveGivenDirs(
-        [...session.torrentsByInfoHash.values()].flatMap(({ record }) => record.givenFolders),
+        [...session.torrents.values()].flatMap(({ record }) => record.givenFolders),
       )
     const services = distinctApiEndpoints(context.trackerApiUrls ?? [], shared.extraTrackerUrls)
-    if (config.name !== null)
-      shutdownCleanups.push(
-        startReportingAgentName(shared, services, config.name, () => session.torrentRows()),
-      )
+    if (config.name !== null) shutdownCleanups.push(startReportingAgentName(session, services, config.name))
 
-    await startWatchDir(context, session, allowedPaths)
-    const datasets = await openDatasets(context, shared, session)
-    const commands = await openCommandHandler(context, shared, session, allowedPaths, datasets)
-    const control = await openControlApi(context, {
-      agent: commands,
-      listDatasetRows: () => datasets?.listRows() ?? [],
-      network: shared.network,
-      getTransferTotals: () => shared.peerManager.transferTotals(),
-      utp: shared.peerManager.connectionManager.utp,
-      getPortMappingRejections: () => shared.portMapper.rejectedMessageCount,
-      getDhtStatus: () => (shared.dht?.isEnabled ? shared.dht.getStatus() : null),
-    })
+    if (config.watchDir !== null) shutdownCleanups.push(await startWatchDirPolling(session, config.watchDir))
+    const datasets = await openDatasets(context, session)
+    const commands = await openCommandHandler(context, session, datasets)
+    const control = await openControlApi(context, { ...shared, agent: commands, datasets })
     return {
       control: control.address,
       issuePairingOffer: control.issuePairingOffer,
@@ -131,33 +117,14 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
   }
 }
 
-async function startWatchDir(
-  { config, log, shutdownCleanups }: StartupContext,
-  session: Session,
-  allowedPaths: AllowedPaths,
-): Promise<void> {
-  if (config.watchDir === null) return
-  const addTorrent = async (found: TorrentSource): Promise<unknown> => {
-    const { downloadDir, incompleteDir } = session.settingsStore.settings
-    return await session.add(found, {
-      ...DEFAULT_ADD_OPTIONS,
-      initialFields: { givenFolders: [downloadDir] },
-      folder: await allowedPaths.resolveDestination(downloadDir),
-      incompleteDir: incompleteDir === null ? null : await allowedPaths.resolveDestination(incompleteDir),
-    })
-  }
-  shutdownCleanups.push(await startWatchDirPolling({ folder: config.watchDir, addTorrent, log }))
-}
-
 /** Starts the datasets in `--dataset-dir`. Returns null if that option is not set. */
 async function openDatasets(
   { config, shutdownCleanups }: StartupContext,
-  services: SessionContext,
   session: Session,
 ): Promise<Datasets | null> {
   if (config.datasetDir === null) return null
   await makeFolder(config.datasetDir)
-  const datasets = new Datasets({ datasetDir: await realpath(config.datasetDir), session, services })
+  const datasets = new Datasets(session, await realpath(config.datasetDir))
   shutdownCleanups.push(() => datasets.stop())
   await datasets.start()
   return datasets
@@ -166,9 +133,7 @@ async function openDatasets(
 /** Creates the handler of control commands, and starts publishing `--publish-dir` through it. */
 async function openCommandHandler(
   context: StartupContext,
-  shared: SessionContext,
   session: Session,
-  allowedPaths: AllowedPaths,
   datasets: Datasets | null,
 ): Promise<CommandHandler> {
   const { config, shutdownCleanups } = context
@@ -181,18 +146,13 @@ async function openCommandHandler(
     stopping.abort(agentStoppingError())
     return publishing
   })
-  const commands = new CommandHandler({
+  const commands = new CommandHandler(session, {
     datasets,
     freeSpaceMonitor,
-    shutdownSignal: stopping.signal,
-    sessionContext: shared,
-    session,
-    allowedPaths,
-    agentName: config.name ?? 'agent',
-    agentVersion: context.version,
+    signal: stopping.signal,
+    name: config.name ?? 'agent',
     trackerApiUrls: context.trackerApiUrls ?? [],
-    hasLocalTrackerCluster: (context.colocatedCluster ?? null) !== null,
-    addressPolicyForUrl: (url) => newAddressPolicy([url], shared.network),
+    cluster: Boolean(context.colocatedCluster),
   })
   if (folder !== null)
     publishing = watchPublishFolder({
@@ -200,7 +160,7 @@ async function openCommandHandler(
       log: context.log,
       signal: stopping.signal,
       listTorrents: () =>
-        Array.from(session.torrentsByInfoHash.values(), ({ record, fileManager }) => ({
+        Array.from(session.torrents.values(), ({ record, fileManager }) => ({
           ...record,
           customPaths: fileManager?.relativePaths ?? record.customPaths,
         })),

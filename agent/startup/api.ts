@@ -13,16 +13,14 @@ import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { AccessControl, LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
 import { ClusterProxy } from '../api/cluster-proxy.ts'
 import { type ControlHttpResponse, ControlServer } from '../api/server.ts'
-import type { Network } from '../network/network.ts'
 import type { AgentConfig } from '../options.ts'
-import { openPushNotifier } from '../push/open.ts'
-import type { QbittorrentAgent } from '../qbittorrent/backend.ts'
 import { QbittorrentApi } from '../qbittorrent/server.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { StartupContext } from './agent.ts'
 import { loadPairedDevices } from './devices.ts'
 import { createAgentMetrics, type MetricSources } from './metrics.ts'
 import { listenWithPortFallback } from './ports.ts'
+import { openPushNotifier } from './push.ts'
 import { loadOrCreateControlToken } from './token.ts'
 import { webUiOrigins } from './ui-origins.ts'
 
@@ -38,24 +36,16 @@ export type RunningControlApi = {
 
 /** Opens the control port and, if configured, the health port. Rejects if a port cannot be bound. */
 export async function openControlApi(
-  { config, isOptionAtDefault, log, shutdownCleanups, colocatedCluster = null }: StartupContext,
-  sources: MetricSources & { readonly agent: QbittorrentAgent; readonly network: Network },
+  context: StartupContext,
+  sources: MetricSources,
 ): Promise<RunningControlApi> {
+  const { config, isOptionAtDefault, log, shutdownCleanups, colocatedCluster = null } = context
   const { agent, network } = sources
   const { controlHost: host, healthHost, healthPort, dataDir } = config
   const certificate = await loadTlsCertificate(config, log)
   shutdownCleanups.push(() => certificate?.stop())
   const handlers = probeHandlersOf(sources)
-  const push = await openPushNotifier({
-    network,
-    dataDir,
-    agentName: config.name,
-    log,
-    cleanups: shutdownCleanups,
-    listTorrentRows: () => agent.listTorrentRows(),
-    vapidContactUrl: config.pushContact,
-    allowedPushServiceUrls: config.pushServices,
-  })
+  const push = await openPushNotifier(context, agent, network)
   const devices = await loadPairedDevices(dataDir, log, (device) => push.onDeviceRevoked(device))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
   const accessControl = new AccessControl(

@@ -4,30 +4,30 @@
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
 import type { TorrentState } from '@skep/wire/agent/control.ts'
-import type { DatasetRow } from '@skep/wire/agent/datasets.ts'
 import { REACHABILITY_STATES } from '@skep/wire/agent/reachability.ts'
-import type { ControlledAgent } from '../api/agent.ts'
-import type { DhtStatus } from '../discovery/dht/dht.ts'
-import type { TransferTotals } from '../engine/peer-manager.ts'
-import type { Network } from '../network/network.ts'
-import type { UtpEndpoint } from '../peer/transport/utp.ts'
+import type { Datasets } from '../datasets/datasets.ts'
+import type { SessionContext } from '../session/context.ts'
+import type { CommandHandler } from '../session/handlers.ts'
 
 const TORRENT_STATES: readonly TorrentState[] = [
-  ...(['metadata', 'checking', 'downloading', 'seeding', 'paused', 'failed'] as const),
-  ...(['queued', 'stalled'] as const),
+  'metadata',
+  'checking',
+  'downloading',
+  'seeding',
+  'paused',
+  'failed',
+  'queued',
+  'stalled',
 ]
 
-export type MetricSources = {
-  readonly agent: Pick<ControlledAgent, 'listTorrentRows' | 'getAgentRow'>
-  readonly network: Pick<Network, 'isUp' | 'dropCounts'>
-  readonly listDatasetRows: () => readonly DatasetRow[]
-  readonly getTransferTotals: () => TransferTotals
-  readonly getPortMappingRejections: () => number
-  /** Returns the DHT's status, or null if the DHT is disabled. */
-  readonly getDhtStatus: () => DhtStatus | null
-  /** The uTP connections, or null if uTP is off. */
-  readonly utp: UtpEndpoint | null
+export type MetricSources = SessionContext & {
+  readonly agent: CommandHandler
+  readonly datasets: Datasets | null
 }
+
+type Counts = Record<string, number>
+/** With a `label`, `read` returns a number for each value of that label. */
+type Metric = { help: string; label?: string; read(sources: MetricSources): number | Counts }
 
 /** The DHT's counters for rejected input, each with the value of its `reason` label. */
 const DHT_REJECT_COUNTER_LABELS = [
@@ -39,173 +39,128 @@ const DHT_REJECT_COUNTER_LABELS = [
   ['evicted', 'evicted'],
 ] as const
 
-const TRANSFER_COUNTERS: readonly (readonly [name: string, help: string, total: keyof TransferTotals])[] = [
-  ['skep_agent_downloaded_bytes_total', 'Payload bytes downloaded', 'downloadedBytes'],
-  ['skep_agent_uploaded_bytes_total', 'Payload bytes uploaded', 'uploadedBytes'],
-  ['skep_agent_wasted_bytes_total', 'Downloaded bytes that were corrupt or duplicate', 'wastedBytes'],
-  ['skep_agent_failed_pieces_total', 'Pieces that failed the hash check', 'hashFailedPieceCount'],
-  [
-    'skep_agent_banned_peers_total',
-    'Peers banned for corrupt data or protocol violations',
-    'bannedPeerCount',
-  ],
-]
-
-/** Returns the metrics registry. Values are collected at scrape time. */
-export function createAgentMetrics(sources: MetricSources): Registry {
-  const { agent, network, getTransferTotals, getDhtStatus, utp } = sources
-  const registry = new Registry()
-  const registers = [registry]
-  new Gauge({
-    name: 'skep_agent_torrents',
+/** The metrics by name. Those that end in `_total` are counters, and the others are gauges. */
+const METRICS: Record<string, Metric> = {
+  skep_agent_torrents: {
     help: 'Torrents by state',
-    labelNames: ['state'],
-    registers,
-    collect() {
-      const counts = new Map(TORRENT_STATES.map((state) => [state, 0]))
-      for (const { state } of agent.listTorrentRows()) counts.set(state, counts.get(state)! + 1)
-      for (const [state, count] of counts) this.set({ state }, count)
-    },
-  })
-  new Gauge({
-    name: 'skep_agent_peers',
+    label: 'state',
+    read: ({ agent }) =>
+      countEach(
+        TORRENT_STATES,
+        Array.from(agent.listTorrentRows(), (row) => row.state),
+      ),
+  },
+  skep_agent_peers: {
     help: 'Connected peers across all torrents',
-    registers,
-    collect() {
-      let peers = 0
-      for (const row of agent.listTorrentRows()) peers += row.peers
-      this.set(peers)
-    },
-  })
-  new Gauge({
-    name: 'skep_agent_dht_nodes',
+    read: ({ agent }) => [...agent.listTorrentRows()].reduce((sum, row) => sum + row.peers, 0),
+  },
+  skep_agent_dht_nodes: {
     help: 'Responsive DHT nodes; 0 if the DHT is off',
-    registers,
-    collect() {
-      this.set(agent.getAgentRow().dhtNodes ?? 0)
-    },
-  })
-  registry.registerMetric(createDhtRejectionCounter(getDhtStatus))
-  for (const [name, help, total] of TRANSFER_COUNTERS)
-    new Counter({
+    read: ({ dht }) => dht?.countGoodNodes() ?? 0,
+  },
+  skep_agent_dht_rejected_total: {
+    help: 'DHT input that was rejected, by reason: malformed messages, unsolicited responses, rate-limited queries, invalid tokens, addresses more local than their sender, and evicted peers',
+    label: 'reason',
+    read: countDhtRejections,
+  },
+  skep_agent_downloaded_bytes_total: {
+    help: 'Payload bytes downloaded',
+    read: ({ agent }) => agent.getTransferTotals().downloadedBytes,
+  },
+  skep_agent_uploaded_bytes_total: {
+    help: 'Payload bytes uploaded',
+    read: ({ agent }) => agent.getTransferTotals().uploadedBytes,
+  },
+  skep_agent_wasted_bytes_total: {
+    help: 'Downloaded bytes that were corrupt or duplicate',
+    read: ({ agent }) => agent.getTransferTotals().wastedBytes,
+  },
+  skep_agent_failed_pieces_total: {
+    help: 'Pieces that failed the hash check',
+    read: ({ agent }) => agent.getTransferTotals().hashFailedPieceCount,
+  },
+  skep_agent_banned_peers_total: {
+    help: 'Peers banned for corrupt data or protocol violations',
+    read: ({ agent }) => agent.getTransferTotals().bannedPeerCount,
+  },
+  skep_agent_free_bytes: {
+    help: 'Free space on the file system of the download directory',
+    read: ({ agent }) => agent.getAgentRow().freeBytes ?? Number.NaN,
+  },
+  skep_agent_interface_up: {
+    help: '0 while the interface of --bind-interface is missing, down or has no address; otherwise 1',
+    read: ({ network }) => Number(network.isUp),
+  },
+  skep_agent_network_dropped_total: {
+    help: 'Connections and datagrams that were dropped, by reason: an address on the blocklist, or a malformed message from the SOCKS proxy',
+    label: 'reason',
+    read: ({ network }) => network.dropCounts,
+  },
+  skep_agent_utp_connections: {
+    help: 'Peer connections over uTP',
+    read: ({ peerManager }) => peerManager.connectionManager.utp?.connectionCount ?? 0,
+  },
+  skep_agent_utp_dropped_packets_total: {
+    help: 'uTP packets that were dropped, by reason: malformed, for an unknown connection, or over the limit of half-open connections',
+    label: 'reason',
+    read: ({ peerManager }) => peerManager.connectionManager.utp?.droppedCounts ?? {},
+  },
+  skep_agent_datasets: {
+    help: 'Kubernetes Torrent resources on this agent, by state',
+    label: 'state',
+    read: ({ datasets }) =>
+      countEach(
+        ['waiting', 'downloading', 'ready', 'removing', 'failed'],
+        datasets?.listRows().map((row) => ((row.failure ?? row.fetch?.failure) ? 'failed' : row.state)) ?? [],
+      ),
+  },
+  skep_agent_reachability: {
+    help: 'Whether incoming connections work: 1 for the current state and 0 for the others; only `reachable` is proof',
+    label: 'state',
+    read: ({ portMapper }) => countEach(REACHABILITY_STATES, [portMapper.getReachability().state]),
+  },
+  skep_agent_port_mapping_rejected_total: {
+    help: 'PCP, NAT-PMP and UPnP messages that were malformed, unexpected or not from the router',
+    read: ({ portMapper }) => portMapper.rejectedMessageCount,
+  },
+}
+
+/** Returns the metrics registry. Values are collected at scrape time. Without `sources`, there are none. */
+export function createAgentMetrics(sources?: MetricSources): Registry {
+  const registry = new Registry()
+  for (const [name, { help, label, read }] of Object.entries(METRICS)) {
+    const options = {
       name,
       help,
-      registers,
-      collect() {
+      labelNames: label ? [label] : [],
+      registers: [registry],
+      collect(this: Counter | Gauge) {
+        const record = (labels: Record<string, string>, value: number) =>
+          this instanceof Gauge ? this.set(labels, value) : this.inc(labels, value)
+        const values = sources ? read(sources) : {}
         this.reset()
-        this.inc(getTransferTotals()[total])
+        if (typeof values === 'number') record({}, values)
+        else for (const [key, value] of Object.entries(values)) record({ [label!]: key }, value)
       },
-    })
-  new Gauge({
-    name: 'skep_agent_free_bytes',
-    help: 'Free space on the file system of the download directory',
-    registers,
-    collect() {
-      this.set(agent.getAgentRow().freeBytes ?? Number.NaN)
-    },
-  })
-  addNetworkMetrics(registry, network)
-  addUtpMetrics(registry, utp)
-  addDatasetMetrics(registry, sources)
-  addReachabilityMetrics(registry, sources)
+    }
+    if (name.endsWith('_total')) new Counter(options)
+    else new Gauge(options)
+  }
   addProcessMetrics(registry)
   return registry
 }
 
-function addDatasetMetrics(registry: Registry, { listDatasetRows }: MetricSources): void {
-  new Gauge({
-    name: 'skep_agent_datasets',
-    help: 'Kubernetes Torrent resources on this agent, by state',
-    labelNames: ['state'],
-    registers: [registry],
-    collect() {
-      const states = listDatasetRows().map((row) =>
-        (row.failure ?? row.fetch?.failure) ? 'failed' : row.state,
-      )
-      for (const state of ['waiting', 'downloading', 'ready', 'removing', 'failed'])
-        this.set({ state }, states.filter((other) => other === state).length)
-    },
-  })
+/** Returns how often each of the states occurs in `values`. */
+function countEach(states: readonly string[], values: readonly string[]): Counts {
+  return Object.fromEntries(states.map((state) => [state, values.filter((value) => value === state).length]))
 }
 
-function addNetworkMetrics(registry: Registry, network: MetricSources['network']): void {
-  new Gauge({
-    name: 'skep_agent_interface_up',
-    help: '0 while the interface of --bind-interface is missing, down or has no address; otherwise 1',
-    registers: [registry],
-    collect() {
-      this.set(Number(network.isUp))
-    },
-  })
-  new Counter({
-    name: 'skep_agent_network_dropped_total',
-    help: 'Connections and datagrams that were dropped, by reason: an address on the blocklist, or a malformed message from the SOCKS proxy',
-    labelNames: ['reason'],
-    registers: [registry],
-    collect() {
-      this.reset()
-      for (const [reason, count] of Object.entries(network.dropCounts)) this.inc({ reason }, count)
-    },
-  })
-}
-
-function addUtpMetrics(registry: Registry, utp: MetricSources['utp']): void {
-  new Gauge({
-    name: 'skep_agent_utp_connections',
-    help: 'Peer connections over uTP',
-    registers: [registry],
-    collect() {
-      this.set(utp?.connectionCount ?? 0)
-    },
-  })
-  new Counter({
-    name: 'skep_agent_utp_dropped_packets_total',
-    help: 'uTP packets that were dropped, by reason: malformed, for an unknown connection, or over the limit of half-open connections',
-    labelNames: ['reason'],
-    registers: [registry],
-    collect() {
-      this.reset()
-      for (const [reason, count] of Object.entries(utp?.droppedCounts ?? {})) this.inc({ reason }, count)
-    },
-  })
-}
-
-function addReachabilityMetrics(
-  registry: Registry,
-  { agent, getPortMappingRejections }: MetricSources,
-): void {
-  new Gauge({
-    name: 'skep_agent_reachability',
-    help: 'Whether incoming connections work: 1 for the current state and 0 for the others; only `reachable` is proof',
-    labelNames: ['state'],
-    registers: [registry],
-    collect() {
-      const current = agent.getAgentRow().reachability?.state
-      for (const state of REACHABILITY_STATES) this.set({ state }, Number(state === current))
-    },
-  })
-  new Counter({
-    name: 'skep_agent_port_mapping_rejected_total',
-    help: 'PCP, NAT-PMP and UPnP messages that were malformed, unexpected or not from the router',
-    registers: [registry],
-    collect() {
-      this.reset()
-      this.inc(getPortMappingRejections())
-    },
-  })
-}
-
-function createDhtRejectionCounter(dht: MetricSources['getDhtStatus']): Counter {
-  return new Counter({
-    name: 'skep_agent_dht_rejected_total',
-    help: 'DHT input that was rejected, by reason: malformed messages, unsolicited responses, rate-limited queries, invalid tokens, addresses more local than their sender, and evicted peers',
-    labelNames: ['reason'],
-    registers: [],
-    collect() {
-      const view = dht()
-      this.reset()
-      for (const [counter, reason] of DHT_REJECT_COUNTER_LABELS)
-        this.inc({ reason }, (view?.[4]?.counters[counter] ?? 0) + (view?.[6]?.counters[counter] ?? 0))
-    },
-  })
+function countDhtRejections({ dht }: MetricSources): Counts {
+  const status = dht?.getStatus()
+  return Object.fromEntries(
+    DHT_REJECT_COUNTER_LABELS.map(([counter, reason]) => [
+      reason,
+      (status?.[4]?.counters[counter] ?? 0) + (status?.[6]?.counters[counter] ?? 0),
+    ]),
+  )
 }

@@ -94,7 +94,7 @@ export function manageListenPort(
   const oneAtATime = limitConcurrency(1)
   network.onChange((change) => {
     if (change === 'interface')
-      oneAtATime(() => peerManager.moveListener(peerManager.listenPort)).catch(({ message }: Error) =>
+      oneAtATime(() => peerManager.listen(peerManager.listenPort)).catch(({ message }: Error) =>
         log.error(`cannot reopen the listen port: ${message}; choose another with skep agent port`),
       )
   })
@@ -110,10 +110,10 @@ export function manageListenPort(
       if (port === oldTcpPort) return
       try {
         // This closes the uTP connections. Peers accept their ST_FIN packets only from the old UDP port.
-        await peerManager.moveListener(port)
+        await peerManager.listen(port)
         udpPort?.moveTo(port)
       } catch (error) {
-        if (peerManager.listenPort !== oldTcpPort) await peerManager.moveListener(oldTcpPort)
+        if (peerManager.listenPort !== oldTcpPort) await peerManager.listen(oldTcpPort)
         const { code, message } = error as NodeJS.ErrnoException
         const reason = code === 'EADDRINUSE' ? 'it is already in use' : message
         throw new CommandError(

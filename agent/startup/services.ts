@@ -7,7 +7,7 @@ import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { limitConcurrency } from '../discovery/concurrency.ts'
 import { DatasetAccess } from '../discovery/dataset-access.ts'
-import { DEFAULT_BOOTSTRAP_NODES, openDht } from '../discovery/dht/dht.ts'
+import { DEFAULT_BOOTSTRAP_NODES, Dht } from '../discovery/dht/dht.ts'
 import { openLanTrackerDiscovery } from '../discovery/local/clusters.ts'
 import { openLocalDiscovery } from '../discovery/local/local.ts'
 import { createDnsCache } from '../discovery/resolver.ts'
@@ -65,7 +65,7 @@ export async function openSharedServices(
     () => peerManager.stop(),
   )
   const portMapper = await startPortMapper(context, network, peerManager, udpPort)
-  const found = await openTrackerCache(config.dataDir, config.trackers, log)
+  const found = await openTrackerCache(context)
   const names = createDnsCache({
     lookup: network.lookup,
     savedAddressesByHost: found.names,
@@ -89,14 +89,10 @@ export async function openSharedServices(
     ? openLanTrackerDiscovery({ network, savedTiers: found.tiers, onTiersChanged: found.saveDiscoveredTiers })
     : null
   shutdownCleanups.push(() => lanTrackerDiscovery?.stop())
-  const hooks = new Hooks({
-    targets: { complete: config.onComplete, error: config.onError },
-    network,
-    userAgent,
-    log,
-  })
+  const targets = { complete: config.onComplete, error: config.onError }
   return {
     log,
+    version,
     network,
     peerManager,
     portMapper,
@@ -109,9 +105,9 @@ export async function openSharedServices(
     addressPolicy: newAddressPolicy(config.trackers, network),
     datasetAccess: new DatasetAccess(await loadOrCreateControlToken(config), config.internalOrigins, network),
     userAgent,
-    magnetXsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
+    xsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
     ...(await startDht(context, network, udpPort, peerManager)),
-    hooks,
+    hooks: new Hooks({ targets, network, userAgent, log }),
     recordStore: new TorrentRecordStore(config.dataDir),
     extraTrackerUrls: config.trackers,
   }
@@ -184,7 +180,7 @@ async function startDht(
   const { dht: mode, dhtBootstrap, dataDir } = config
   if (udpPort === null) return { dht: null, setDhtMode: () => {} }
   const path = join(dataDir, 'dht')
-  const dht = openDht({
+  const dht = new Dht({
     network,
     udpPort,
     mode,
@@ -195,7 +191,7 @@ async function startDht(
   })
   const setDhtMode: SessionContext['setDhtMode'] = (mode) => {
     dht.setMode(mode)
-    peers.enableDhtPortMessages(dht.isEnabled ? dht : null)
+    peers.dht = dht.isEnabled ? dht : null
   }
   setDhtMode(mode)
   const save = async (): Promise<void> => {

@@ -3,10 +3,10 @@
 // invalid file is ignored.
 
 import { join } from 'node:path'
-import type { Logger } from '@skep/cli/log.ts'
 import { hostPortOf } from '../discovery/address-policy.ts'
 import type { AnnounceTiers } from '../discovery/local/clusters.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import type { StartupContext } from './agent.ts'
 
 type SavedTrackerCache = {
   /** The resolved IP addresses, by tracker host name. */
@@ -22,14 +22,10 @@ export type TrackerCache = SavedTrackerCache & {
   saveDiscoveredTiers(tiers: AnnounceTiers): void
 }
 
-/** Loads the cache. `configuredUrls` lists the announce URLs that the user configured. */
-export async function openTrackerCache(
-  dataDir: string,
-  configuredUrls: readonly string[],
-  log: Logger,
-): Promise<TrackerCache> {
-  const path = join(dataDir, 'found-trackers.json')
-  const hosts = new Set(configuredUrls.map((url) => hostPortOf(url)?.host))
+/** Loads the cache. */
+export async function openTrackerCache({ config, log }: StartupContext): Promise<TrackerCache> {
+  const path = join(config.dataDir, 'found-trackers.json')
+  const hosts = new Set(config.trackers.map((url) => hostPortOf(url)?.host))
   const saved = await readCacheFile(path).catch((): SavedTrackerCache => ({ names: {}, tiers: [] }))
   let writing = Promise.resolve()
   const save = (): void => {

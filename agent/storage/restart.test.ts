@@ -91,7 +91,7 @@ test('a file that changes between its hashing and the first start of a published
   writeFileSync(join(paths.downloadDir, 'torrent/in/0'), 'edit', { flag: 'r+' })
   const published = { ...paths, resumeDataPath: `${paths.resumeDataPath}-published` }
   await assert.rejects(
-    openTestStore(published, { isCreatedFromLocalFiles: true, hashingStartedAtMs }),
+    openTestStore(published, { published: true, hashingStartedAtMs }),
     /files have changed since it was published/,
   )
 })

@@ -90,15 +90,13 @@ async function openStoreAwaitingV2Hashes(
   { layout, ledger, disk, verifier }: TorrentFilesContext,
   events: StoreEvents,
 ): Promise<TorrentStore> {
-  const { registry, fileHandleCache } = disk
-  const downloadDirDeviceAndInode = (await directoryDeviceAndInode(ledger.root)) ?? ''
-  const guard = new FileGuard({
+  const rootId = (await directoryDeviceAndInode(ledger.root)) ?? ''
+  const guard = new FileGuard(
     ledger,
-    registry,
-    fileHandleCache,
-    downloadDirDeviceAndInode,
-    lastKnownFileStats: ledger.files.map(() => null),
-  })
+    disk,
+    rootId,
+    ledger.files.map(() => null),
+  )
   const none = (): Uint8Array => new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
   const found = {
     have: none(),
@@ -129,19 +127,13 @@ export async function openStore(
     return await openStoreAwaitingV2Hashes(data, events)
   const { fileStats, have, newlyVerifiedBitfield, blockBitfieldByPartialPiece } =
     await checkFilesAndResolvePaths(data, root, options)
-  const downloadDirDeviceAndInode = (await directoryDeviceAndInode(root)) ?? ''
+  const rootId = (await directoryDeviceAndInode(root)) ?? ''
   // An unchanged file keeps its saved metadata. Otherwise a new hard link would alter the ctime and link
   // count that later checks compare with.
   const lastKnownFileStats = fileStats.map((now, file) =>
     isFileStatUnchanged(resumeData?.fileStats[file] ?? null, now) ? resumeData!.fileStats[file]! : now,
   )
-  const guard = new FileGuard({
-    ledger,
-    registry: disk.registry,
-    fileHandleCache: disk.fileHandleCache,
-    downloadDirDeviceAndInode,
-    lastKnownFileStats,
-  })
+  const guard = new FileGuard(ledger, disk, rootId, lastKnownFileStats)
   for (const [file, state] of fileStats.entries())
     if (state !== null && isWritableRole(ledger.files[file]!.role))
       ledger.statAfterLastWriteByFile.set(file, state)

@@ -4,9 +4,9 @@
 import type { Stats } from 'node:fs'
 import { readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Logger } from '@skep/cli/log.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { splitLinks } from '@skep/wire/bittorrent/source-list.ts'
+import type { Session } from '../session/session.ts'
 import { parseMagnetLink, readTorrent, type TorrentSource } from '../session/sources.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 
@@ -14,19 +14,9 @@ import { makeFolder } from '../storage/fs/state-files.ts'
 const POLL_INTERVAL_MS = 1000
 const MAX_ADDED_SUFFIX_NUMBER = 10_000
 
-export type WatchDirOptions = {
-  readonly folder: string
-  /** Adds a torrent that was found in the watch directory. Rejects with the reason if that fails. */
-  readonly addTorrent: (found: TorrentSource) => Promise<unknown>
-  readonly log: Logger
-}
-
 /** Starts watching and returns a function that stops it. Rejects if the directory cannot be created. */
-export async function startWatchDirPolling({
-  folder,
-  addTorrent,
-  log,
-}: WatchDirOptions): Promise<() => Promise<void>> {
+export async function startWatchDirPolling(session: Session, folder: string): Promise<() => Promise<void>> {
+  const { log } = session.context
   await makeFolder(folder)
   /**
    * For each file in the directory: its size and mtime at the last scan, and whether it was processed since.
@@ -48,7 +38,7 @@ export async function startWatchDirPolling({
       if (stats.size > METAINFO_LIMITS.bytes)
         throw new Error(`the file is larger than ${METAINFO_LIMITS.bytes} bytes`)
       const bytes = await readFile(path)
-      await (isMagnet ? addMagnetLinks(String(bytes), addTorrent) : addTorrent(readTorrent(bytes)))
+      await (isMagnet ? addMagnetLinks(session, String(bytes)) : addTorrent(session, readTorrent(bytes)))
     } catch (error) {
       // Report the error only once the file has stopped changing, because it may still be being written.
       if (stable)
@@ -95,13 +85,23 @@ export async function startWatchDirPolling({
 
 const fileFingerprint = ({ size, mtimeMs }: Stats): string => `${size} ${mtimeMs}`
 
+async function addTorrent(session: Session, found: TorrentSource): Promise<void> {
+  const { allowedPaths, settingsStore } = session
+  const { downloadDir, incompleteDir } = settingsStore.settings
+  await session.add(
+    found,
+    { folder: await allowedPaths.resolveDestination(downloadDir), givenFolders: [downloadDir] },
+    { incompleteDir: incompleteDir && (await allowedPaths.resolveDestination(incompleteDir)) },
+  )
+}
+
 /** Adds every valid link of a .magnet file, then rejects with the first failure, if there was one. */
-async function addMagnetLinks(text: string, add: WatchDirOptions['addTorrent']): Promise<void> {
+async function addMagnetLinks(session: Session, text: string): Promise<void> {
   const links = splitLinks(text)
   let failure = links.length === 0 ? 'the file contains no magnet link' : null
   for (const [i, link] of links.entries())
     try {
-      await add(parseMagnetLink(link))
+      await addTorrent(session, parseMagnetLink(link))
     } catch (error) {
       failure ??= `link ${i + 1}: ${(error as Error).message}`
     }

@@ -102,7 +102,7 @@ for (const version of ['v2', 'hybrid'] as const)
         contents: metainfo,
         pieceLayers: metainfo.pieceLayers,
         folder: fixture.source,
-        isCreatedFromLocalFiles: true,
+        published: true,
         events: { onComplete: () => {} },
       })
       const { infoHashV1, infoHashV2 } = metainfo

@@ -7,12 +7,12 @@ import { type TestContext, test } from 'node:test'
 import { DIRECT_NETWORK } from '../../network/network.ts'
 import { UdpPort } from '../../network/udp-port.ts'
 import type { Candidate } from '../../torrent/state/events.ts'
-import { type Dht, openDht } from './dht.ts'
+import { Dht } from './dht.ts'
 
 const openTestDht = (t: TestContext, host: string, bootstrapHostPorts: readonly string[]): Dht => {
   const udpPort = new UdpPort(DIRECT_NETWORK, host, 0)
   const none = { savedState: null, readOnly: false }
-  const dht = openDht({ network: DIRECT_NETWORK, udpPort, bootstrapHostPorts, mode: 'on', ...none })
+  const dht = new Dht({ network: DIRECT_NETWORK, udpPort, bootstrapHostPorts, mode: 'on', ...none })
   t.after(() => {
     dht.close()
     udpPort.close()

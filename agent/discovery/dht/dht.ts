@@ -8,7 +8,7 @@ import type { Network } from '../../network/network.ts'
 import type { UdpPort } from '../../network/udp-port.ts'
 import { DhtProtocolNode } from './node.ts'
 import { decodeSavedState, encodeSavedState, MAX_SAVED_NODES } from './persistence.ts'
-import { DhtLookupSchedule, type DhtMode, type ScheduledTorrent } from './schedule.ts'
+import { DhtLookupSchedule, type DhtMode, type DhtTorrent, type ScheduledTorrent } from './schedule.ts'
 
 /** Default bootstrap nodes of the public DHT. */
 export const DEFAULT_BOOTSTRAP_NODES = [
@@ -37,33 +37,10 @@ export type DhtOptions = {
   readonly readOnly: boolean
 }
 
-type OnPeers = (peers: Endpoint[]) => void
-
 /** Handle for a torrent that is periodically looked up and announced. */
 export type DhtSubscription = {
   trackersFail(failing: boolean): void
   stop(): void
-}
-
-export type Dht = {
-  readonly port: number
-  /** False while the mode is `off`. The DHT then sends nothing and ignores all datagrams. */
-  readonly isEnabled: boolean
-  setMode(mode: DhtMode): void
-  subscribe(torrent: {
-    readonly infoHash: Uint8Array
-    readonly port: number
-    /** True if the torrent's trackers are failing or it has none. */
-    readonly trackersFail: boolean
-    readonly onPeers: OnPeers
-  }): DhtSubscription
-  /** Pings a node that a peer advertised in a `port` message (BEP 5). */
-  addNode(address: string, port: number): void
-  getStatus(): DhtStatus
-  /** Returns the number of good nodes (BEP 5), or null while the DHT is off. */
-  countGoodNodes(): number | null
-  encodeState(): Uint8Array
-  close(): void
 }
 
 type DhtNodeStatus = ReturnType<DhtProtocolNode['getStatus']> & {
@@ -77,24 +54,9 @@ export type DhtStatus = {
 
 type AddressFamilyNode = { readonly family: Family; readonly node: DhtProtocolNode }
 
-export function openDht(options: DhtOptions): Dht {
-  const { udpPort, readOnly } = options
-  const now = performance.now()
-  const schedule = new DhtLookupSchedule(options.mode)
-  const sendDatagram = (bytes: Uint8Array, to: Endpoint): void => {
-    if (schedule.mode !== 'off') udpPort.send(bytes, to.port, to.address)
-  }
-  const open = udpPort.families.map((family): AddressFamilyNode => {
-    const id = decodeSavedState(options.savedState, family).id ?? randomBytes(20)
-    return { family, node: new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, now) }
-  })
-  if (open.length === 2) for (const [i, { node }] of open.entries()) node.otherFamilyNode = open[1 - i]!.node
-  return new RunningDht(options, open, schedule)
-}
-
-class RunningDht implements Dht {
+export class Dht {
   private readonly options: DhtOptions
-  private readonly nodePerAddressFamily: readonly AddressFamilyNode[]
+  private readonly nodes: readonly AddressFamilyNode[]
   private readonly lookupSchedule: DhtLookupSchedule
   private tickTimer: NodeJS.Timeout | undefined
   private nextBootstrapAtMs = 0
@@ -106,12 +68,24 @@ class RunningDht implements Dht {
   /** The transaction IDs of the unanswered pings that were sent to bootstrap nodes by host name. */
   private pingsByHostName: Buffer[] = []
 
-  constructor(options: DhtOptions, open: readonly AddressFamilyNode[], schedule: DhtLookupSchedule) {
+  constructor(options: DhtOptions) {
+    const { udpPort, readOnly } = options
     this.options = options
-    this.nodePerAddressFamily = open
-    this.lookupSchedule = schedule
+    this.lookupSchedule = new DhtLookupSchedule(options.mode)
+    const sendDatagram = (bytes: Uint8Array, to: Endpoint): void => {
+      if (this.lookupSchedule.mode !== 'off') udpPort.send(bytes, to.port, to.address)
+    }
+    this.nodes = udpPort.families.map((family) => {
+      const id = decodeSavedState(options.savedState, family).id ?? randomBytes(20)
+      return {
+        family,
+        node: new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, performance.now()),
+      }
+    })
+    if (this.nodes.length === 2)
+      for (const [i, { node }] of this.nodes.entries()) node.otherFamilyNode = this.nodes[1 - i]!.node
     this.unusedSavedState = options.savedState
-    options.udpPort.onMessage((bytes, address, port) => {
+    udpPort.onMessage((bytes, address, port) => {
       // Decoded messages refer to the datagram, whose memory the port reuses.
       if (this.isEnabled) this.receive(Buffer.from(bytes), { address, port })
       return true
@@ -125,6 +99,7 @@ class RunningDht implements Dht {
     this.tick()
   }
 
+  /** False while the mode is `off`. The DHT then sends nothing and ignores all datagrams. */
   get isEnabled(): boolean {
     return !this.isClosed && this.lookupSchedule.mode !== 'off'
   }
@@ -136,7 +111,7 @@ class RunningDht implements Dht {
 
   private pingSavedNodes(savedState: Uint8Array, now: number): void {
     this.unusedSavedState = null
-    for (const { family, node } of this.nodePerAddressFamily) {
+    for (const { family, node } of this.nodes) {
       const { nodes } = decodeSavedState(savedState, family)
       node.pingSavedNodes(nodes, now)
       // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
@@ -150,7 +125,7 @@ class RunningDht implements Dht {
 
   private nodeFor(address: string): DhtProtocolNode | undefined {
     const family = address.includes(':') ? 6 : 4
-    return this.nodePerAddressFamily.find((familyNode) => familyNode.family === family)?.node
+    return this.nodes.find((familyNode) => familyNode.family === family)?.node
   }
 
   private receive(bytes: Buffer, from: Endpoint): void {
@@ -168,10 +143,10 @@ class RunningDht implements Dht {
     if (!this.options.network.isUp || !this.isEnabled) return
     const now = performance.now()
     if (this.unusedSavedState !== null) this.pingSavedNodes(this.unusedSavedState, now)
-    for (const { node } of this.nodePerAddressFamily) node.tick(now)
+    for (const { node } of this.nodes) node.tick(now)
     if (now >= this.nextBootstrapAtMs) void this.bootstrapIfNeeded(now)
     // Start no lookups while the routing tables are empty: they would fail at once and increase the backoff.
-    const hasNoNodes = this.nodePerAddressFamily.every(({ node }) => node.knownNodeCount === 0)
+    const hasNoNodes = this.nodes.every(({ node }) => node.knownNodeCount === 0)
     while (!hasNoNodes) {
       const torrent = this.lookupSchedule.takeNextDueTorrent(now)
       if (torrent === null) break
@@ -179,7 +154,7 @@ class RunningDht implements Dht {
     }
     const busy =
       (hasNoNodes && this.lookupSchedule.torrentCount > 0) ||
-      this.nodePerAddressFamily.some(({ node }) => node.hasRunningLookups)
+      this.nodes.some(({ node }) => node.hasRunningLookups)
     clearTimeout(this.tickTimer)
     if (!this.isClosed)
       this.tickTimer = setTimeout(() => this.tick(), busy ? BUSY_TICK_INTERVAL_MS : IDLE_TICK_INTERVAL_MS)
@@ -187,7 +162,7 @@ class RunningDht implements Dht {
 
   /** Queries the bootstrap nodes for each address family that knows too few nodes. */
   private async bootstrapIfNeeded(now: number): Promise<void> {
-    const toBootstrap = this.nodePerAddressFamily.filter(({ node }) => node.needsBootstrap)
+    const toBootstrap = this.nodes.filter(({ node }) => node.needsBootstrap)
     this.nextBootstrapAtMs = now + this.bootstrapRetryMs
     this.bootstrapRetryMs =
       toBootstrap.length === 0
@@ -216,7 +191,7 @@ class RunningDht implements Dht {
     if (network.isProxied && isIP(host) === 0) {
       const transaction = randomBytes(4)
       this.pingsByHostName.push(transaction)
-      const { id } = this.nodePerAddressFamily[0]!.node
+      const { id } = this.nodes[0]!.node
       udpPort.send(encodeQuery(transaction, id, { method: 'ping' }, true), port, host)
     }
     return (await network.lookup(host).catch(() => [])).map((address) => ({ address, port }))
@@ -231,7 +206,7 @@ class RunningDht implements Dht {
       peers += found.length
       if (shouldContinue()) torrent.onPeers(found)
     }
-    const searches = this.nodePerAddressFamily.map(
+    const searches = this.nodes.map(
       ({ node }) =>
         new Promise<number>((onEnd) =>
           node.startPeerSearch(
@@ -244,7 +219,7 @@ class RunningDht implements Dht {
     this.lookupSchedule.onLookupEnd(torrent, peers, performance.now(), Math.random())
   }
 
-  subscribe(torrent: Parameters<Dht['subscribe']>[0]): DhtSubscription {
+  subscribe(torrent: DhtTorrent): DhtSubscription {
     const followed = this.lookupSchedule.add(torrent)
     this.scheduleImmediateTick()
     return {
@@ -263,6 +238,7 @@ class RunningDht implements Dht {
     this.tickTimer = setTimeout(() => this.tick(), 0)
   }
 
+  /** Pings a node that a peer advertised in a `port` message (BEP 5). */
   addNode(address: string, port: number): void {
     if (this.isEnabled && isIP(address) !== 0)
       this.nodeFor(address)?.pingToAddNode({ address, port }, performance.now())
@@ -271,12 +247,13 @@ class RunningDht implements Dht {
   getStatus(): DhtStatus {
     const now = performance.now()
     const viewOf = (family: Family): DhtNodeStatus | null => {
-      const node = this.nodePerAddressFamily.find((familyNode) => familyNode.family === family)?.node
+      const node = this.nodes.find((familyNode) => familyNode.family === family)?.node
       return node === undefined ? null : { ...node.getStatus(now), counters: { ...node.counters } }
     }
     return { torrentCount: this.lookupSchedule.torrentCount, 4: viewOf(4), 6: viewOf(6) }
   }
 
+  /** Returns the number of good nodes (BEP 5), or null while the DHT is off. */
   countGoodNodes(): number | null {
     if (!this.isEnabled) return null
     const status = this.getStatus()
@@ -287,7 +264,7 @@ class RunningDht implements Dht {
     if (this.unusedSavedState !== null) return this.unusedSavedState
     const now = performance.now()
     const viewOf = (family: Family) => {
-      const node = this.nodePerAddressFamily.find((familyNode) => familyNode.family === family)?.node
+      const node = this.nodes.find((familyNode) => familyNode.family === family)?.node
       return node === undefined
         ? null
         : { id: node.id, nodes: node.closestNodes(node.id, MAX_SAVED_NODES, now) }
@@ -299,6 +276,6 @@ class RunningDht implements Dht {
     this.isClosed = true
     this.stopWatchingNetwork()
     clearTimeout(this.tickTimer)
-    for (const { node } of this.nodePerAddressFamily) node.close()
+    for (const { node } of this.nodes) node.close()
   }
 }

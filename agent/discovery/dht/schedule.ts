@@ -14,13 +14,17 @@ const ANNOUNCE_INTERVAL_MS = 15 * 60_000
 const FIRST_NO_PEERS_RETRY_MS = 2000
 const MAX_CONCURRENT_LOOKUPS = 6
 
-export type ScheduledTorrent = {
+export type DhtTorrent = {
   /** The 20-byte infohash. For a v2 torrent, it is the truncated SHA-256 hash. */
   readonly infoHash: Uint8Array
   /** The listen port to announce. It is read at each lookup, so it may be a getter. */
   readonly port: number
+  /** True if the torrent's trackers are failing or it has none. */
   trackersFail: boolean
   readonly onPeers: (peers: Endpoint[]) => void
+}
+
+export type ScheduledTorrent = DhtTorrent & {
   isLookupRunning: boolean
   nextLookupAtMs: number
   noPeersRetryDelayMs: number
@@ -39,7 +43,7 @@ export class DhtLookupSchedule {
     return this.torrents.size
   }
 
-  add(torrent: Pick<ScheduledTorrent, 'infoHash' | 'port' | 'trackersFail' | 'onPeers'>): ScheduledTorrent {
+  add(torrent: DhtTorrent): ScheduledTorrent {
     const added = {
       ...torrent,
       get port() {

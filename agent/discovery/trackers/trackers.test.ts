@@ -15,7 +15,7 @@ import { type FakeTracker, startFakeTracker } from './sim/tracker.ts'
 import {
   openTrackers,
   type TorrentAnnounceOptions,
-  type TorrentTrackers,
+  type TorrentAnnouncer,
   type TrackerClient,
   type TrackerStatus,
 } from './trackers.ts'
@@ -95,7 +95,7 @@ test('a partial seed announces event=paused over HTTP (BEP 21)', async (t) => {
   const responded = Promise.withResolvers<void>()
   const onTrackerStatusChange = (): void =>
     void (session.listTrackerStatuses()[0]?.state === 'working' && responded.resolve())
-  const session: TorrentTrackers = openTestTrackers([tracker.httpUrl]).addTorrent(
+  const session: TorrentAnnouncer = openTestTrackers([tracker.httpUrl]).addTorrent(
     makeTorrentOptions([[tracker.httpUrl]], { stats, onTrackerStatusChange }),
   )
   await responded.promise

@@ -74,9 +74,9 @@ export type TorrentAnnounceOptions = {
   /** The torrent's 20-byte infohashes (see wire/bittorrent/metainfo.ts). A hybrid torrent has two. */
   readonly infoHashes: readonly Uint8Array[]
   /** The torrent's own tracker tiers (BEP 12). A tier is used only if the earlier ones fail. */
-  readonly tiers: readonly (readonly string[])[]
+  readonly tiers: TieredUrls
   /** Additional tiers, announced to independently of the torrent's own. */
-  readonly extraTiers?: readonly (readonly string[])[]
+  readonly extraTiers?: TieredUrls
   /** True for a private torrent (BEP 27), which uses one tracker at a time. */
   readonly private: boolean
   /** True if the download finished earlier, but no tracker has acknowledged the `completed` event yet. */
@@ -104,31 +104,13 @@ export type TrackerStatus = {
   readonly msUntilNextAnnounce: number | null
 }
 
-export type TorrentTrackers = {
-  /** Reports that the download just finished. Do not call it if the files were already complete. */
-  completed(): void
-  /**
-   * Replaces the trackers. Existing ones keep their schedule, except those listed in `reset` that have
-   * never succeeded.
-   */
-  setTiers(tiers: TieredUrls, extraTiers?: TieredUrls, reset?: readonly string[]): void
-  /** True if there is no tracker, or they fail or return no peers, so that other peer sources are needed. */
-  needsOtherPeerSources(): boolean
-  /** Announces at once, even if the tracker's `min interval` has not passed. */
-  announceNow(): void
-  /** With `withWholeUrls`, `tracker` is the whole announce URL, which must not be logged. */
-  listTrackerStatuses(withWholeUrls?: boolean): TrackerStatus[]
-  /** Stops announcing. Resolves when each tracker has responded to `stopped` or timed out. */
-  stop(): Promise<void>
-}
-
 /** Announce URLs grouped by tier. */
 type TieredUrls = readonly (readonly string[])[]
 
 export type TrackerClient = {
   /** Exempts tracker URLs that the user configured from the SSRF policy. */
   addToAllowlist(urls: readonly string[]): void
-  addTorrent(torrent: TorrentAnnounceOptions): TorrentTrackers
+  addTorrent(torrent: TorrentAnnounceOptions): TorrentAnnouncer
   /** Scrapes the swarm of a paused torrent from one of these trackers. Returns a function that stops it. */
   startPeriodicScrape(
     infoHash: Uint8Array,
@@ -149,17 +131,14 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   const udpClient = openUdpTrackerClient(trackerHosts, network)
   const clock = { now: () => performance.now(), after: (ms: number, run: () => void) => setTimeout(run, ms) }
   const external = new Set<string>()
-  const shared: SharedAnnounceState = {
-    context: {
-      signer: null,
-      ...options,
-      udpClient,
-      httpAgentsByProtocol,
-      trackerHosts,
-      bep34Records,
-      peerNameResolver: new PeerHostNameResolver(createDnsCache({ lookup: network.lookup })),
-    },
-    getListenPort: options.getListenPort,
+  const context: AnnouncerContext = {
+    signer: null,
+    ...options,
+    udpClient,
+    httpAgentsByProtocol,
+    trackerHosts,
+    bep34Records,
+    peerNameResolver: new PeerHostNameResolver(createDnsCache({ lookup: network.lookup })),
     pacer: new AnnouncePacer(clock),
     stoppingSessions: new StoppingSessions(),
     onExternalAddress(address) {
@@ -169,7 +148,7 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     },
   }
   const torrents = new Set<TorrentAnnouncer>()
-  const scrapes = new PausedTorrentScraper(shared.context)
+  const scrapes = new PausedTorrentScraper(context)
   const reannounceAll = (change?: NetworkChange): void => {
     for (const torrent of torrents) torrent.reannounce(change)
   }
@@ -177,7 +156,7 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   return {
     addToAllowlist: options.addressPolicy.addToAllowlist,
     addTorrent(torrent) {
-      const added = new TorrentAnnouncer(shared, torrent, () => torrents.delete(added))
+      const added = new TorrentAnnouncer(context, torrent, () => torrents.delete(added))
       torrents.add(added)
       return added
     },
@@ -209,8 +188,7 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   }
 }
 
-type SharedAnnounceState = {
-  readonly context: AnnounceContext
+type AnnouncerContext = AnnounceContext & {
   readonly pacer: AnnouncePacer
   readonly stoppingSessions: StoppingSessions
   getListenPort(): number
@@ -227,8 +205,8 @@ type AnnounceExchange = {
   cancelRequests(): void
 }
 
-class TorrentAnnouncer implements TorrentTrackers {
-  private readonly sharedState: SharedAnnounceState
+export class TorrentAnnouncer {
+  private readonly context: AnnouncerContext
   private readonly options: TorrentAnnounceOptions
   /** The torrent's own tiers and the additional ones. The two lists are announced to independently. */
   private readonly ownAndExtraTiers: readonly TrackerTiers[]
@@ -249,11 +227,11 @@ class TorrentAnnouncer implements TorrentTrackers {
   /** The tracker URLs that acknowledged `completed`. */
   private readonly completedAckedUrls: Set<string>
 
-  constructor(shared: SharedAnnounceState, options: TorrentAnnounceOptions, onClosed: () => void) {
-    this.sharedState = shared
+  constructor(context: AnnouncerContext, options: TorrentAnnounceOptions, onClosed: () => void) {
+    this.context = context
     this.options = options
     this.onClosed = onClosed
-    const { trackerHosts } = shared.context
+    const { trackerHosts } = context
     const known = {
       isSameTracker: (a: string, b: string) => {
         const [first, second] = [hostPortOf(a), hostPortOf(b)]
@@ -262,7 +240,7 @@ class TorrentAnnouncer implements TorrentTrackers {
       isUnresponsive: (url: string) => trackerHosts.isUnresponsive(trackerOrigin(url)),
     }
     this.ownAndExtraTiers = [0, 1].map(() => new TrackerTiers(options.private, Math.random, known))
-    const earlier = shared.stoppingSessions.findByInfoHashes(options.infoHashes)
+    const earlier = context.stoppingSessions.findByInfoHashes(options.infoHashes)
     for (const stoppingSession of earlier) stoppingSession.onTorrentRestarted()
     // Share this set with the torrent's announcer from before the pause, whose `completed` may be in flight.
     this.completedAckedUrls =
@@ -271,6 +249,7 @@ class TorrentAnnouncer implements TorrentTrackers {
     this.setTiers(options.tiers, options.extraTiers)
   }
 
+  /** Reports that the download just finished. Do not call it if the files were already complete. */
   completed(): void {
     for (const tiers of this.ownAndExtraTiers) tiers.markDownloadCompleted()
     this.tick()
@@ -286,11 +265,13 @@ class TorrentAnnouncer implements TorrentTrackers {
     this.tick()
   }
 
+  /** Announces at once, even if the tracker's `min interval` has not passed. */
   announceNow(): void {
     for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now(), true)
     this.tick()
   }
 
+  /** Stops announcing. Resolves when each tracker has responded to `stopped` or timed out. */
   stop(): Promise<void> {
     this.stopPromise ??= this.sendStoppedToAllTrackers()
     return this.stopPromise
@@ -342,7 +323,7 @@ class TorrentAnnouncer implements TorrentTrackers {
         )
       },
     }
-    const remove = this.sharedState.stoppingSessions.add(this.options.infoHashes, stoppingSession)
+    const remove = this.context.stoppingSessions.add(this.options.infoHashes, stoppingSession)
     for (const exchange of this.inFlightAnnounces)
       if (!stops.some(({ tracker }) => tracker.url === exchange.url)) exchange.cancelRequests()
     await Promise.all(stops.map(({ done }) => done))
@@ -371,7 +352,7 @@ class TorrentAnnouncer implements TorrentTrackers {
     const timeoutMs = Math.ceil(STOPPED_ANNOUNCE_TIMEOUT_MS / urls.length)
     for (const next of urls) {
       await new Promise<void>((resolve) =>
-        this.sharedState.pacer.schedule(trackerOrigin(next), 'leaving', resolve),
+        this.context.pacer.schedule(trackerOrigin(next), 'leaving', resolve),
       )
       // If the torrent was started again, it may already have announced to the other trackers, so skip them.
       if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
@@ -405,6 +386,10 @@ class TorrentAnnouncer implements TorrentTrackers {
     return pending().length === 0
   }
 
+  /**
+   * Replaces the trackers. Existing ones keep their schedule, except those listed in `reset` that have
+   * never succeeded.
+   */
   setTiers(tiers: TieredUrls, extraTiers: TieredUrls = [], reset: readonly string[] = []): void {
     const ownTrackers = new Set(tiers.flat())
     this.ownAndExtraTiers[0]!.setTrackers(tiers, trackerUrlError, reset)
@@ -416,11 +401,13 @@ class TorrentAnnouncer implements TorrentTrackers {
     this.tick()
   }
 
+  /** True if there is no tracker, or they fail or return no peers, so that other peer sources are needed. */
   needsOtherPeerSources(): boolean {
     const used = this.ownAndExtraTiers.filter(({ trackers }) => trackers.length > 0)
     return used.length === 0 || used.some((tiers) => tiers.areAllFailingOrEmpty(this.options.stats()))
   }
 
+  /** With `withWholeUrls`, `tracker` is the whole announce URL, which must not be logged. */
   listTrackerStatuses(withWholeUrls = false): TrackerStatus[] {
     const nowMs = performance.now()
     const [ownTiers, extraTiers] = this.ownAndExtraTiers as [TrackerTiers, TrackerTiers]
@@ -450,7 +437,7 @@ class TorrentAnnouncer implements TorrentTrackers {
     const stats = this.options.stats()
     for (const tiers of this.ownAndExtraTiers)
       for (const announce of tiers.takeDueAnnounces(nowMs, stats))
-        this.sharedState.pacer.schedule(
+        this.context.pacer.schedule(
           trackerOrigin(announce.tracker.url),
           stats.left > 0 ? 'leecher' : 'seeder',
           () => {
@@ -469,7 +456,7 @@ class TorrentAnnouncer implements TorrentTrackers {
     const { url, mayListThisPeer } = announce.tracker
     tiers.recordAnnounceSent(announce.tracker, performance.now())
     this.tick()
-    for (const stoppingSession of this.sharedState.stoppingSessions.findByInfoHashes(this.options.infoHashes))
+    for (const stoppingSession of this.context.stoppingSessions.findByInfoHashes(this.options.infoHashes))
       await stoppingSession.waitUntilSafeToAnnounce(url)
     if (this.phase !== 'running') return
     const isRepeat = announce.event === 'completed' && this.completedAckedUrls.has(url)
@@ -487,7 +474,7 @@ class TorrentAnnouncer implements TorrentTrackers {
   }
 
   private sendAnnounce(url: string, event: AnnounceEvent, stats: AnnounceStats): AnnounceExchange {
-    const { context, getListenPort, onExternalAddress } = this.sharedState
+    const { context } = this
     const { infoHashes, peerId, onPeers, onCompletedAcknowledged } = this.options
     let trackerIds = this.trackerIdsByUrl.get(url)
     if (trackerIds === undefined) this.trackerIdsByUrl.set(url, (trackerIds = new Map()))
@@ -501,7 +488,7 @@ class TorrentAnnouncer implements TorrentTrackers {
       url,
       infoHashes,
       peerId,
-      port: getListenPort(),
+      port: context.getListenPort(),
       event,
       stats,
       signal: cancel.signal,
@@ -509,7 +496,7 @@ class TorrentAnnouncer implements TorrentTrackers {
       private: this.options.private,
       numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, stats.peersWanted),
       onPeers: (peers) => this.phase === 'running' && onPeers(peers),
-      onExternalAddress,
+      onExternalAddress: context.onExternalAddress,
       onRequestSent: (request) => requests.push(request),
     })
     const allRequestsEnded = reply.then(async ({ kind }) => {

@@ -31,16 +31,6 @@ const WRITE_FLAGS = constants.O_RDWR | NONBLOCK | (constants.O_NOFOLLOW ?? 0)
  */
 const WRITE_BURST_MAX_GAP_MS = 5
 
-export type GuardOptions = {
-  readonly ledger: OwnershipLedger
-  readonly registry: LedgerRegistry
-  readonly fileHandleCache: FileHandleCache
-  /** The device and inode of the torrent's download directory, as `DEVICE INODE`. */
-  readonly downloadDirDeviceAndInode: string
-  /** The state of each file as the torrent knows it, or null if the file does not exist. */
-  readonly lastKnownFileStats: readonly (FileStatSnapshot | null)[]
-}
-
 export type GuardedWrite = {
   /** Index of the piece that the written bytes belong to, if any. */
   readonly piece?: number | undefined
@@ -64,7 +54,7 @@ export class FileGuard {
   onFileNameConflict: (from: string, to: string) => void = () => {}
   private readonly registry: LedgerRegistry
   private readonly fileHandleCache: FileHandleCache
-  private readonly downloadDirDeviceAndInode: string
+  private readonly rootId: string
   private readonly pathManager: TorrentPathManager
   private readonly guardId = ++lastGuardId
   private readonly copyAbortController = new AbortController()
@@ -73,24 +63,27 @@ export class FileGuard {
   private readonly writeBurstTimerByFile = new Map<number, NodeJS.Timeout>()
   private nextFileToScan = 0
 
-  constructor({
-    ledger,
-    registry,
-    fileHandleCache,
-    downloadDirDeviceAndInode,
-    lastKnownFileStats,
-  }: GuardOptions) {
+  /**
+   * `rootId` identifies the torrent's download directory, as `DEVICE INODE`. `lastKnownFileStats` has null for a
+   * file that does not exist.
+   */
+  constructor(
+    ledger: OwnershipLedger,
+    { registry, fileHandleCache }: { registry: LedgerRegistry; fileHandleCache: FileHandleCache },
+    rootId: string,
+    lastKnownFileStats: readonly (FileStatSnapshot | null)[],
+  ) {
     this.ledger = ledger
     this.registry = registry
     this.fileHandleCache = fileHandleCache
-    this.downloadDirDeviceAndInode = downloadDirDeviceAndInode
+    this.rootId = rootId
     this.lastKnownFileStats = [...lastKnownFileStats]
     this.pathManager = new TorrentPathManager(ledger, registry)
   }
 
   /** False if the download directory is gone or is another directory now, as after an unmount. */
   async isDownloadDirPresent(): Promise<boolean> {
-    return (await directoryDeviceAndInode(this.ledger.root)) === this.downloadDirDeviceAndInode
+    return (await directoryDeviceAndInode(this.ledger.root)) === this.rootId
   }
 
   /**

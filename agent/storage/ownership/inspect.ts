@@ -90,14 +90,8 @@ export async function inspectTorrentFiles(
   )
   const parts = fileStats[ledger.partsFileIndex]!
   if (parts !== null && !ownsPartsFile(data, parts)) fileStats[ledger.partsFileIndex] = null
-  const downloadDirDeviceAndInode = (await directoryDeviceAndInode(ledger.root)) ?? ''
-  const guard = new FileGuard({
-    ledger,
-    registry: disk.registry,
-    fileHandleCache: disk.fileHandleCache,
-    downloadDirDeviceAndInode,
-    lastKnownFileStats: fileStats,
-  })
+  const rootId = (await directoryDeviceAndInode(ledger.root)) ?? ''
+  const guard = new FileGuard(ledger, disk, rootId, fileStats)
   const folder = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFileIndexes)
   try {
     const {

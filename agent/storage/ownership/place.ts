@@ -35,9 +35,9 @@ const MAX_UNAVAILABLE_FILES_TO_WATCH = 16
 
 export type PrepareFilesOptions = Omit<InspectOptions, 'needsOwnershipDecision'> & {
   /** True if the torrent was created from local files, which are then never written. */
-  readonly isCreatedFromLocalFiles?: boolean
+  readonly published?: boolean
   /** Paths below the download directory, by file index, that replace the torrent's own names. */
-  readonly customPathsByFileIndex?: ReadonlyMap<number, string>
+  readonly customPaths?: Readonly<Record<number, string>>
   /** False for a file that the user has skipped. Such a file may be missing. */
   readonly isFileWanted?: (file: number) => boolean
   /** Called with the old and new path when a file or the whole torrent continues under another name. */
@@ -56,7 +56,7 @@ export async function checkFilesAndResolvePaths(
   const { ledger } = data
   // Record the download directory now, so that other torrents do not remove it while it is empty.
   if (!ledger.hasFinalPaths) ledger.setDownloadDir(root)
-  if (!options.isCreatedFromLocalFiles && (!ledger.hasFinalPaths || options.rehashAllFiles))
+  if (!options.published && (!ledger.hasFinalPaths || options.rehashAllFiles))
     await data.disk.registry.boundary.createDownloadDir(root)
   const rootId = await directoryDeviceAndInode(root)
   if (rootId === null) throw missingDirectoryError(root)
@@ -96,9 +96,8 @@ export async function needsV2HashesToCheckFiles(
   options: PrepareFilesOptions,
 ): Promise<boolean> {
   const { contents } = layout
-  if (ledger.hasFinalPaths || options.isCreatedFromLocalFiles || verifier.knowsAllExpectedHashes())
-    return false
-  const paths = await preferredFilePaths(contents, root, options.customPathsByFileIndex)
+  if (ledger.hasFinalPaths || options.published || verifier.knowsAllExpectedHashes()) return false
+  const paths = await preferredFilePaths(contents, root, options.customPaths)
   ledger.setTentativePaths(root, paths, 'none')
   return await exists(join(root, firstPathComponent(paths[0]!)))
 }
@@ -107,10 +106,10 @@ export async function needsV2HashesToCheckFiles(
 export async function preferredFilePaths(
   contents: Contents,
   root: string,
-  names?: PrepareFilesOptions['customPathsByFileIndex'],
+  customPaths?: PrepareFilesOptions['customPaths'],
 ): Promise<string[]> {
   const rules = await detectFileNameRules(root, pathsAsInTorrent(contents))
-  return sanitizedFilePaths(contents, rules).map((path, file) => names?.get(file) ?? path.join(sep))
+  return sanitizedFilePaths(contents, rules).map((path, file) => customPaths?.[file] ?? path.join(sep))
 }
 
 /**
@@ -123,8 +122,8 @@ async function chooseNonConflictingPaths(
   options: PrepareFilesOptions,
 ): Promise<FileInspectionResult> {
   const { layout, ledger, disk } = data
-  const paths = await preferredFilePaths(layout.contents, root, options.customPathsByFileIndex)
-  if (options.isCreatedFromLocalFiles) {
+  const paths = await preferredFilePaths(layout.contents, root, options.customPaths)
+  if (options.published) {
     ledger.setTentativePaths(root, paths, 'published')
     return await inspectTorrentFiles(data, options)
   }
@@ -197,7 +196,7 @@ function throwIfFilesMissingOrChanged(
   { ownershipVerdictByFile, fileStats }: FileInspectionResult,
   options: PrepareFilesOptions,
 ): void {
-  const { isCreatedFromLocalFiles, rehashAllFiles, isFileWanted } = options
+  const { published, rehashAllFiles, isFileWanted } = options
   const filesWithVerdict = (wanted: string): number[] =>
     [...ownershipVerdictByFile.keys()].filter((file) => ownershipVerdictByFile[file] === wanted)
   const describe = (files: readonly number[]): string =>
@@ -212,10 +211,10 @@ function throwIfFilesMissingOrChanged(
     )
   }
   const missing = filesWithVerdict('missing').filter(
-    (file) => isCreatedFromLocalFiles || (!rehashAllFiles && isFileWanted?.(file) !== false),
+    (file) => published || (!rehashAllFiles && isFileWanted?.(file) !== false),
   )
   if (missing.length > 0) {
-    const remedy = isCreatedFromLocalFiles ? '' : ', or verify the torrent to download them again'
+    const remedy = published ? '' : ', or verify the torrent to download them again'
     throw unavailable(
       `files are missing: ${describe(missing)}. If their disk is not connected, connect it. Otherwise restore them, move the torrent to where they are now${remedy}`,
       missing,

@@ -24,7 +24,7 @@ export type FileDeletionResult = {
   readonly error: Error | null
 }
 
-export type DeleteOptions = Pick<PrepareFilesOptions, 'customPathsByFileIndex'> & {
+export type DeleteOptions = Pick<PrepareFilesOptions, 'customPaths'> & {
   /** Also delete files that the agent did not create, if they hold the torrent's data. */
   readonly includePreexistingFiles: boolean
 }
@@ -41,7 +41,7 @@ export async function deleteFiles(
   if (!ledger.hasFinalPaths)
     ledger.setTentativePaths(
       root,
-      await preferredFilePaths(ledger.contents, root, options.customPathsByFileIndex),
+      await preferredFilePaths(ledger.contents, root, options.customPaths),
       'none',
     )
   await recoverInterruptedTransfers(ledger)

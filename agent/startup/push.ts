@@ -3,38 +3,27 @@
 
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
-import type { Logger } from '@skep/cli/log.ts'
 import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
-import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { pushAddressPolicy } from '@skep/wire/agent/push.ts'
+import type { ControlledAgent } from '../api/agent.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import type { Network } from '../network/network.ts'
+import { NotificationDetector } from '../push/events.ts'
+import { PushNotifier, type StoredPushState } from '../push/subscriptions.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
-import { NotificationDetector } from './events.ts'
-import { PushNotifier, type StoredPushState } from './subscriptions.ts'
+import type { StartupContext } from './agent.ts'
 
 const PUSH_STATE_FILE = 'push.json'
 /** Interval at which the torrents are checked for events to notify about, in milliseconds. */
 const TORRENT_POLL_INTERVAL_MS = 2000
 
-export type OpenPushOptions = {
-  readonly network: Network
-  readonly dataDir: string
-  readonly agentName: string | null
-  /** VAPID contact: a `mailto:` or `https:` URL. */
-  readonly vapidContactUrl: string
-  /** URLs of push services that are allowed on private networks. */
-  readonly allowedPushServiceUrls: readonly string[]
-  readonly listTorrentRows: () => Iterable<TorrentRow>
-  readonly log: Logger
-  readonly cleanups: (() => unknown)[]
-}
-
 /** Starts Web Push notifications. Rejects with `UsageError` if the state file is invalid. */
-export async function openPushNotifier(options: OpenPushOptions): Promise<PushNotifier> {
-  const { dataDir, agentName, vapidContactUrl, allowedPushServiceUrls, listTorrentRows, log, cleanups } =
-    options
-  const path = join(dataDir, PUSH_STATE_FILE)
+export async function openPushNotifier(
+  { config, log, shutdownCleanups }: StartupContext,
+  agent: ControlledAgent,
+  network: Network,
+): Promise<PushNotifier> {
+  const path = join(config.dataDir, PUSH_STATE_FILE)
   const text = await readFileIfExists(path)
   const notifier = new PushNotifier({
     storedState: text === null ? null : parsePushState(String(text), path),
@@ -42,23 +31,23 @@ export async function openPushNotifier(options: OpenPushOptions): Promise<PushNo
       writeFileAtomic(path, `${JSON.stringify(state, null, 1)}\n`).catch(({ message }: Error) => {
         throw new CommandError('impossible', `cannot save the push subscriptions: ${message}`)
       }),
-    contact: vapidContactUrl,
-    agentName,
-    checkAddress: pushAddressPolicy(allowedPushServiceUrls, agentOptionName('push-services')),
-    ...(options.network.isDirect
+    contact: config.pushContact,
+    agentName: config.name,
+    checkAddress: pushAddressPolicy(config.pushServices, agentOptionName('push-services')),
+    ...(network.isDirect
       ? {}
-      : { createAgent: (allowsAddress) => options.network.createHttpAgents({ allowsAddress })['https:'] }),
+      : { createAgent: (allowsAddress) => network.createHttpAgents({ allowsAddress })['https:'] }),
     onSendError: (reason) => log.warn({ reason }, 'cannot send a notification'),
   })
   const detector = new NotificationDetector()
   // Poll even without subscribers, so that a new subscriber gets the very next event.
   const poll = (): void => {
-    for (const notification of detector.detectNotifications(listTorrentRows(), Date.now()))
+    for (const notification of detector.detectNotifications(agent.listTorrentRows(), Date.now()))
       notifier.notifyAllSubscribers(notification)
   }
   poll()
   const timer = setInterval(poll, TORRENT_POLL_INTERVAL_MS)
-  cleanups.push(() => {
+  shutdownCleanups.push(() => {
     clearInterval(timer)
     notifier.stop()
   })
