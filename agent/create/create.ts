@@ -167,21 +167,16 @@ async function hashAllPieces(
   const merkleRoots = version === 'v1' ? null : new Uint8Array(piecesCount * NODE_BYTES)
   const dataFiles = [...files.keys()].filter((file) => !files[file]!.padding)
   const names = new Map(dataFiles.map((file, i) => [file, sourcePaths[i]!]))
-  const fileHandleCache = new FileHandleCache(MAX_OPEN_FILES)
+  const fileHandles = new FileHandleCache(MAX_OPEN_FILES)
   const ledger = new OwnershipLedger(layout.contents, null)
   ledger.files = files.map((_, file) => ({
     root: dirname(path),
     path: names.get(file) ?? '',
     role: 'published',
   }))
-  const lastKnownFileStats = await statRegularFiles(files.map((_, file) => ledger.pathOf(file)))
-  const guard = new FileGuard(
-    ledger,
-    { registry: new LedgerRegistry(), fileHandleCache },
-    '',
-    lastKnownFileStats,
-  )
-  const folder = new TorrentFileSet(layout, { fileHandleCache, preallocate: null }, guard)
+  const knownStats = await statRegularFiles(files.map((_, file) => ledger.pathOf(file)))
+  const guard = new FileGuard(ledger, { registry: new LedgerRegistry(), fileHandles }, '', knownStats)
+  const folder = new TorrentFileSet(layout, { fileHandles, preallocate: null }, guard)
   let [done, reported] = [0, 0]
   let unread = -1
   await hashPieces({
@@ -200,7 +195,7 @@ async function hashAllPieces(
       if (fraction > reported) onProgress?.((reported = fraction))
     },
   })
-  await fileHandleCache.close()
+  await fileHandles.close()
   signal.throwIfAborted()
   if (unread >= 0)
     throw fileChangedError(join(dirname(path), names.get(layout.filesOverlappingPiece(unread)[0]!)!))

@@ -32,7 +32,7 @@ export type FetchLimits = {
   readonly postBody?: string
   readonly signal?: AbortSignal
   /** Keep-alive agents from `Network.createHttpAgents`. Without them, each request opens a connection. */
-  readonly httpAgentsByProtocol?: Readonly<Record<string, Agent>>
+  readonly httpAgents?: Readonly<Record<string, Agent>>
 }
 
 export type FetchResult =
@@ -98,7 +98,7 @@ export const parseRetryAfterSeconds = ({ headers }: IncomingMessage): number | n
 
 export type HttpRequestOptions = Pick<
   FetchLimits,
-  'addressPolicy' | 'family' | 'headers' | 'postBody' | 'httpAgentsByProtocol'
+  'addressPolicy' | 'family' | 'headers' | 'postBody' | 'httpAgents'
 > & {
   readonly signal: AbortSignal
 }
@@ -200,7 +200,7 @@ async function sendRequest(
   const secure = url.protocol === 'https:'
   const isHostName = isIP(hostPort.host) === 0
   const agents: Readonly<Record<string, Agent>> =
-    limits.httpAgentsByProtocol ?? limits.addressPolicy.network.createHttpAgents()
+    limits.httpAgents ?? limits.addressPolicy.network.createHttpAgents()
   const send = (): ClientRequest =>
     (secure ? requestHttps : requestHttp)({
       host: serverAddress,

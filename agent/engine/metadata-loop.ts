@@ -44,7 +44,7 @@ export class MetadataDownload extends Swarm<MetadataInputEvent> implements PeerO
   // The block buffer is empty, because a metadata download receives no piece data.
   readonly bufferSlab = Buffer.alloc(0)
   private readonly options: MetadataDownloadOptions
-  private readonly stateMachineEffects: MetadataEffects
+  private readonly effects: MetadataEffects
   private readonly abortOnEnd = new AbortController()
   /** Aborts when the metadata download ends. */
   readonly signal = this.abortOnEnd.signal
@@ -60,12 +60,12 @@ export class MetadataDownload extends Swarm<MetadataInputEvent> implements PeerO
       peerId: resources.localIdentity.peerId,
       matchesInfoHash,
     })
-    this.stateMachineEffects = this.createEffects()
+    this.effects = this.createEffects()
     resources.connectionManager.register(this)
   }
 
   protected stepStateMachine(event: MetadataInputEvent, nowMs: number): void {
-    handleMetadataEvent(this.metadataState, event, nowMs, this.stateMachineEffects)
+    handleMetadataEvent(this.metadataState, event, nowMs, this.effects)
   }
 
   admitsAddress(address: string): boolean {
@@ -78,8 +78,8 @@ export class MetadataDownload extends Swarm<MetadataInputEvent> implements PeerO
 
   protected createRateLimitersFor(): PeerRateLimiters {
     return {
-      down: new RateLimiter(this.sharedResources.globalDownloadBucket),
-      up: new RateLimiter(this.sharedResources.globalUploadBucket),
+      down: new RateLimiter(this.resources.downloadBucket),
+      up: new RateLimiter(this.resources.uploadBucket),
     }
   }
 
@@ -121,17 +121,17 @@ export class MetadataDownload extends Swarm<MetadataInputEvent> implements PeerO
   // Creates the callbacks through which the metadata state machine connects to peers and sends messages.
 
   private createEffects(): MetadataEffects {
-    const { sharedResources } = this
+    const { resources } = this
     const peer = (number: PeerNumber): PeerConnection | undefined => this.connections.get(number)
     return {
       sendBitfield: (to) => {
         const connection = peer(to)!
         if (connection.remoteHandshake.fast) connection.sendMessage(MESSAGE.haveNone)
-        sendExtendedHandshake(connection, sharedResources.localIdentity, null, false)
-        if (sharedResources.dht !== null && connection.remoteHandshake.dht)
-          connection.sendMessage(MESSAGE.port, sharedResources.dht.port)
+        sendExtendedHandshake(connection, resources.localIdentity, null, false)
+        if (resources.dht !== null && connection.remoteHandshake.dht)
+          connection.sendMessage(MESSAGE.port, resources.dht.port)
       },
-      connect: (candidate) => sharedResources.connectionManager.dial(this, candidate),
+      connect: (candidate) => resources.connectionManager.dial(this, candidate),
       disconnect: (to, reason) => peer(to)?.close(reason),
       requestMetadataPart: (to, part) => {
         const connection = peer(to)

@@ -64,14 +64,14 @@ export class PeerManager implements SharedTorrentResources {
   readonly connectionManager: ConnectionManager
   readonly disk: SharedDiskResources
   readonly sendScheduler = new SendScheduler()
-  readonly globalDownloadBucket = new TokenBucket()
-  readonly globalUploadBucket = new TokenBucket()
+  readonly downloadBucket = new TokenBucket()
+  readonly uploadBucket = new TokenBucket()
   readonly localIdentity: LocalIdentity
   readonly torrentLimits: TorrentLimits
   /** If set, torrents that are opened from now on exchange DHT `port` messages (BEP 5) with their peers. */
   dht: DhtNode | null = null
   private readonly torrentRuns = new Set<TorrentRun>()
-  private readonly totalsOfClosedTorrents = zeroTransferTotals()
+  private readonly closedTotals = zeroTransferTotals()
   private readonly metadataDownloads = new Set<MetadataDownload>()
   private readonly tickTimer: NodeJS.Timeout
   private readonly listenHost: string
@@ -137,13 +137,13 @@ export class PeerManager implements SharedTorrentResources {
   }
 
   async closeTorrent(run: TorrentRun): Promise<void> {
-    if (this.torrentRuns.delete(run)) addTorrentToTotals(this.totalsOfClosedTorrents, run)
+    if (this.torrentRuns.delete(run)) addTorrentToTotals(this.closedTotals, run)
     await run.stop()
   }
 
   /** Returns the transfer totals of all torrents since the process started. They never decrease. */
   transferTotals(): TransferTotals {
-    const totals = { ...this.totalsOfClosedTorrents }
+    const totals = { ...this.closedTotals }
     for (const run of this.torrentRuns) addTorrentToTotals(totals, run)
     return totals
   }
@@ -155,8 +155,8 @@ export class PeerManager implements SharedTorrentResources {
   }
 
   setGlobalRateLimits({ down, up }: RateLimits): void {
-    this.globalDownloadBucket.setRate(down, performance.now())
-    this.globalUploadBucket.setRate(up, performance.now())
+    this.downloadBucket.setRate(down, performance.now())
+    this.uploadBucket.setRate(up, performance.now())
   }
 
   async stop(): Promise<void> {

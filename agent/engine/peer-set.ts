@@ -29,8 +29,8 @@ export type SharedTorrentResources = {
   readonly disk: SharedDiskResources
   readonly connectionManager: ConnectionManager
   readonly sendScheduler: SendScheduler
-  readonly globalDownloadBucket: TokenBucket
-  readonly globalUploadBucket: TokenBucket
+  readonly downloadBucket: TokenBucket
+  readonly uploadBucket: TokenBucket
   readonly localIdentity: LocalIdentity
   readonly torrentLimits: TorrentLimits
   /** The DHT node, or null if the DHT is disabled. */
@@ -42,14 +42,14 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   readonly infoHashes: readonly Uint8Array[]
   readonly localHandshake: Handshake
   readonly connections = new Map<PeerNumber, PeerConnection>()
-  protected readonly sharedResources: SharedTorrentResources
+  protected readonly resources: SharedTorrentResources
   lastPeerNumber: PeerNumber = 0
   isStopped = false
   private readonly isPrivate: boolean
   private readonly holePunchEffects: HolePunchEffects<PeerConnection> = {
     send: (to, message) =>
       to.sendMessageWithPayload(MESSAGE.extended, encodeHolePunch(to.extendedHandshake!.holePunch, message)),
-    dial: (endpoint) => this.sharedResources.connectionManager.punchHole(this, endpoint),
+    dial: (endpoint) => this.resources.connectionManager.punchHole(this, endpoint),
   }
   private isHandlingEvent = false
   private readonly queuedEvents: (E | TorrentEvent)[] = []
@@ -63,7 +63,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   ) {
     this.infoHashes = infoHashes
     this.isPrivate = isPrivate
-    this.sharedResources = resources
+    this.resources = resources
     this.localHandshake = {
       infoHash: infoHashes[0]!,
       peerId: resources.localIdentity.peerId,
@@ -118,7 +118,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   /** Stops accepting and making connections. */
   protected stopNewConnections(): void {
     this.isStopped = true
-    this.sharedResources.connectionManager.unregister(this)
+    this.resources.connectionManager.unregister(this)
   }
 
   // The following methods are called by the connection manager.
@@ -127,13 +127,13 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     const { address, port, isIncoming } = transport
     if (!this.admitsAddress(address)) {
       transport.close()
-      this.sharedResources.connectionManager.releaseConnectionSlot(transport)
+      this.resources.connectionManager.releaseConnectionSlot(transport)
       return
     }
     const peer = ++this.lastPeerNumber
     const { peerOwner, piecesCount } = this
     const limiters = this.createRateLimitersFor(address)
-    const { sendScheduler } = this.sharedResources
+    const { sendScheduler } = this.resources
     const connection = new PeerConnection(
       peer,
       transport,
@@ -167,7 +167,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   }
 
   private get usesHolePunching(): boolean {
-    return this.sharedResources.localIdentity.hasUtp && isSourceAllowed('pex', this.isPrivate)
+    return this.resources.localIdentity.hasUtp && isSourceAllowed('pex', this.isPrivate)
   }
 
   // The following methods are called by peer connections.
@@ -191,12 +191,12 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   onHashMessage(_from: PeerConnection, _kind: number, _body: Uint8Array): void {}
 
   onDhtPort({ transport }: PeerConnection, port: number): void {
-    if (this.localHandshake.dht && port > 0) this.sharedResources.dht?.addNode(transport.address, port)
+    if (this.localHandshake.dht && port > 0) this.resources.dht?.addNode(transport.address, port)
   }
 
   onConnectionClosed(connection: PeerConnection): void {
     this.connections.delete(connection.peerNumber)
-    this.sharedResources.connectionManager.releaseConnectionSlot(connection.transport)
+    this.resources.connectionManager.releaseConnectionSlot(connection.transport)
     this.handleEvent({ kind: 'disconnected', peer: connection.peerNumber })
   }
 }

@@ -77,7 +77,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   private readonly admitsPeer: (address: string) => boolean
   private readonly downloadBucket = new TokenBucket()
   private readonly uploadBucket = new TokenBucket()
-  private readonly stateMachineEffects: TorrentEffects
+  private readonly effects: TorrentEffects
   readonly torrent: Torrent
   readonly webSeeds: WebSeeds | null
   private readonly store: TorrentStore
@@ -86,10 +86,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
    */
   readonly mediaStreamWakeups = new Set<() => void>()
   /** Per-address rate limiters. An entry exists while the address is connected or has a limit. */
-  private readonly tokenBucketsByAddress = new Map<
-    string,
-    { readonly down: TokenBucket; readonly up: TokenBucket }
-  >()
+  private readonly peerBuckets = new Map<string, { readonly down: TokenBucket; readonly up: TokenBucket }>()
 
   /** The BEP 52 hash exchange, or null for a v1 torrent. */
   private readonly hashExchange: HashExchange | null
@@ -120,7 +117,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.events = options.events
     this.admitsPeer = options.admitsPeer ?? (() => true)
     this.store = store
-    this.stateMachineEffects = this.createEffects()
+    this.effects = this.createEffects()
     this.torrent = newTorrent(options.contents, store.have, Math.random, {
       ...resources.torrentLimits,
       peerId: resources.localIdentity.peerId,
@@ -131,7 +128,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   protected stepStateMachine(event: TorrentEvent, nowMs: number): void {
-    step(this.torrent, event, nowMs, this.stateMachineEffects)
+    step(this.torrent, event, nowMs, this.effects)
   }
 
   /** True if the torrent is running and still needs pieces. */
@@ -149,16 +146,16 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /** Sets a combined limit for all current and future connections from one address. */
   setPeerRateLimits(address: string, { down, up }: RateLimits): void {
     const nowMs = performance.now()
-    const buckets = this.getOrCreateTokenBuckets(address)
+    const buckets = this.bucketsFor(address)
     buckets.down.setRate(down, nowMs)
     buckets.up.setRate(up, nowMs)
   }
 
-  private getOrCreateTokenBuckets(address: string): { readonly down: TokenBucket; readonly up: TokenBucket } {
-    const known = this.tokenBucketsByAddress.get(address)
+  private bucketsFor(address: string): { readonly down: TokenBucket; readonly up: TokenBucket } {
+    const known = this.peerBuckets.get(address)
     if (known !== undefined) return known
     const buckets = { down: new TokenBucket(), up: new TokenBucket() }
-    this.tokenBucketsByAddress.set(address, buckets)
+    this.peerBuckets.set(address, buckets)
     return buckets
   }
 
@@ -213,7 +210,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   // The following methods are called by peer connections.
 
   get bufferSlab(): Buffer {
-    return this.sharedResources.disk.bufferSlab
+    return this.resources.disk.bufferSlab
   }
 
   receiveModeFor(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2 {
@@ -245,7 +242,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   returnBorrowedBlock(bytes: Uint8Array): void {
-    this.sharedResources.disk.returnBorrowedBlock(bytes)
+    this.resources.disk.returnBorrowedBlock(bytes)
   }
 
   override onExtensionMessage(connection: PeerConnection, number: number, body: Uint8Array): void {
@@ -259,11 +256,11 @@ export class TorrentRun extends Swarm implements PeerOwner {
 
   override onConnectionClosed(connection: PeerConnection): void {
     const { address } = connection.transport
-    const buckets = this.tokenBucketsByAddress.get(address)
+    const buckets = this.peerBuckets.get(address)
     const others = [...this.connections.values()].filter((other) => other !== connection)
     const shared = others.some(({ transport }) => transport.address === address)
     if (!shared && buckets !== undefined && !buckets.down.hasLimit && !buckets.up.hasLimit)
-      this.tokenBucketsByAddress.delete(address)
+      this.peerBuckets.delete(address)
     super.onConnectionClosed(connection)
   }
 
@@ -318,10 +315,10 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   createRateLimitersFor(address: string): PeerRateLimiters {
-    const buckets = this.getOrCreateTokenBuckets(address)
+    const buckets = this.bucketsFor(address)
     return {
-      down: new RateLimiter(buckets.down, this.downloadBucket, this.sharedResources.globalDownloadBucket),
-      up: new RateLimiter(buckets.up, this.uploadBucket, this.sharedResources.globalUploadBucket),
+      down: new RateLimiter(buckets.down, this.downloadBucket, this.resources.downloadBucket),
+      up: new RateLimiter(buckets.up, this.uploadBucket, this.resources.uploadBucket),
     }
   }
 
@@ -337,12 +334,12 @@ export class TorrentRun extends Swarm implements PeerOwner {
     }
     this.lastPeerNumber = magnet.lastPeerNumber
     const nowMs = this.beginHandlingEvent()
-    transferPeers(magnet.metadataState, this.torrent, nowMs, this.stateMachineEffects)
+    transferPeers(magnet.metadataState, this.torrent, nowMs, this.effects)
     this.handleQueuedEventsAndEnd(nowMs)
     for (const connection of this.connections.values())
       sendExtendedHandshake(
         connection,
-        this.sharedResources.localIdentity,
+        this.resources.localIdentity,
         this.contents,
         this.torrent.hasAllWantedPieces,
       )
@@ -370,7 +367,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
       sendReject: (to, piece, begin, length) => peer(to)?.sendMessage(MESSAGE.reject, piece, begin, length),
       verifyPiece: (piece, withHashes) => this.store.verifyPiece(piece, withHashes),
       discardPiece: (piece) => this.store.discardPiece(piece),
-      connect: (candidate) => this.sharedResources.connectionManager.dial(this, candidate),
+      connect: (candidate) => this.resources.connectionManager.dial(this, candidate),
       sendSuggestPiece: (to, piece) => peer(to)?.sendMessage(MESSAGE.suggest, piece),
       sendAllowedFast: (to, piece) => peer(to)?.sendMessage(MESSAGE.allowedFast, piece),
       pex: (to, added, dropped) => this.sendPex(peer(to), added, dropped),
@@ -410,21 +407,16 @@ export class TorrentRun extends Swarm implements PeerOwner {
     if (to.remoteHandshake.fast && (all || verifiedPieceCount === 0))
       to.sendMessage(all ? MESSAGE.haveAll : MESSAGE.haveNone)
     else if (verifiedPieceCount > 0) to.sendMessageWithPayload(MESSAGE.bitfield, have)
-    sendExtendedHandshake(
-      to,
-      this.sharedResources.localIdentity,
-      this.contents,
-      this.torrent.hasAllWantedPieces,
-    )
+    sendExtendedHandshake(to, this.resources.localIdentity, this.contents, this.torrent.hasAllWantedPieces)
     this.hashExchange?.sendDueHashRequests(performance.now())
-    const { dht } = this.sharedResources
+    const { dht } = this.resources
     if (dht !== null && this.localHandshake.dht && to.remoteHandshake.dht)
       to.sendMessage(MESSAGE.port, dht.port)
   }
 
   private onWantedPiecesDownloaded(): void {
     for (const connection of this.connections.values())
-      sendExtendedHandshake(connection, this.sharedResources.localIdentity, this.contents, true)
+      sendExtendedHandshake(connection, this.resources.localIdentity, this.contents, true)
     if (this.torrent.hasAllPieces) this.events.onAllDownloaded?.()
     this.reportIfComplete()
   }
@@ -473,8 +465,7 @@ export async function openTorrentRun(
   const store = await openStore(contents, folder, resources.disk, events, { ...options, ...roots })
   run = new TorrentRun({ ...options, ...roots }, resources, store)
   for (const event of earlyEvents) run.handleEvent(event)
-  for (const [piece, blocks] of store.blockBitfieldByPartialPiece)
-    run.handleEvent({ kind: 'partial', piece, blocks })
+  for (const [piece, blocks] of store.partial) run.handleEvent({ kind: 'partial', piece, blocks })
   try {
     if (options.filePriorities) await run.setFilePriorities(options.filePriorities)
   } catch (error) {

@@ -81,7 +81,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
   /** Our requests that the download rate limit is holding back. */
   private readonly throttledRequests = new BlockQueue(MAX_QUEUED_REQUESTS)
   private outputBuffer: Buffer | null = null
-  private outputBufferUsedBytes = 0
+  private outputBytes = 0
   /** Received bytes that cannot be processed until a piece buffer is free. */
   private unprocessedInput: Buffer | null = null
   private isClosed = false
@@ -252,14 +252,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
 
   sendMessage(kind: number, first = 0, second = 0, third = 0): void {
     const out = this.ensureOutputCapacity(MAX_SHORT_MESSAGE_BYTES)
-    this.outputBufferUsedBytes = encodeShortMessage(
-      out,
-      this.outputBufferUsedBytes,
-      kind,
-      first,
-      second,
-      third,
-    )
+    this.outputBytes = encodeShortMessage(out, this.outputBytes, kind, first, second, third)
     this.scheduler.scheduleFlush(this)
   }
 
@@ -269,27 +262,25 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
    */
   bufferMessageWithoutFlush(kind: number, first: number): void {
     const out = this.ensureOutputCapacity(MAX_SHORT_MESSAGE_BYTES)
-    this.outputBufferUsedBytes = encodeShortMessage(out, this.outputBufferUsedBytes, kind, first, 0, 0)
+    this.outputBytes = encodeShortMessage(out, this.outputBytes, kind, first, 0, 0)
   }
 
   sendMessageWithPayload(kind: number, body: Uint8Array): void {
     const message = encodeLongMessage(kind, body)
-    this.ensureOutputCapacity(message.length).set(message, this.outputBufferUsedBytes)
-    this.outputBufferUsedBytes += message.length
+    this.ensureOutputCapacity(message.length).set(message, this.outputBytes)
+    this.outputBytes += message.length
     this.scheduler.scheduleFlush(this)
   }
 
   /** Bytes queued but not yet accepted by the OS. */
   get unsentBytes(): number {
-    return this.outputBufferUsedBytes + this.transport.unsentBytes
+    return this.outputBytes + this.transport.unsentBytes
   }
 
   private ensureOutputCapacity(bytes: number): Buffer {
-    if (this.outputBuffer === null || this.outputBuffer.length < this.outputBufferUsedBytes + bytes) {
-      const larger = Buffer.allocUnsafeSlow(
-        Math.max(MIN_OUTPUT_BUFFER_BYTES, 2 * (this.outputBufferUsedBytes + bytes)),
-      )
-      this.outputBuffer?.copy(larger, 0, 0, this.outputBufferUsedBytes)
+    if (this.outputBuffer === null || this.outputBuffer.length < this.outputBytes + bytes) {
+      const larger = Buffer.allocUnsafeSlow(Math.max(MIN_OUTPUT_BUFFER_BYTES, 2 * (this.outputBytes + bytes)))
+      this.outputBuffer?.copy(larger, 0, 0, this.outputBytes)
       this.outputBuffer = larger
     }
     return this.outputBuffer
@@ -345,17 +336,17 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
   }
 
   flushMessages(): void {
-    if (this.outputBufferUsedBytes === 0 || this.isClosed) return
+    if (this.outputBytes === 0 || this.isClosed) return
     if (this.unsentBytes > MAX_SEND_BUFFER_BYTES) {
       this.close('send buffer limit exceeded')
       return
     }
     const out = this.outputBuffer!
-    this.transport.write(out.subarray(0, this.outputBufferUsedBytes))
+    this.transport.write(out.subarray(0, this.outputBytes))
     // Over uTP, Transmission 3.00 may not process the bitfield until another packet arrives.
     if (!this.hasSentMessages && this.transport.isUtp) this.transport.write(KEEP_ALIVE_MESSAGE)
     this.hasSentMessages = true
-    this.outputBufferUsedBytes = 0
+    this.outputBytes = 0
     this.secondsSinceSend = 0
     // The output buffer is reused only if it is small and the OS has accepted all of its bytes.
     if (this.transport.unsentBytes > 0 || out.length > MAX_REUSED_BUFFER_BYTES) this.outputBuffer = null
@@ -398,7 +389,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
   checkIdleAndKeepAlive(): void {
     this.secondsSinceReceive++
     this.secondsSinceSend++
-    if (this.outputBufferUsedBytes > 0) this.scheduler.scheduleFlush(this)
+    if (this.outputBytes > 0) this.scheduler.scheduleFlush(this)
     if (this.secondsSinceReceive > IDLE_TIMEOUT_SECONDS && this.unprocessedInput === null)
       this.close(`no message for ${IDLE_TIMEOUT_SECONDS} seconds`)
     else if (this.secondsSinceSend >= KEEP_ALIVE_INTERVAL_SECONDS) {

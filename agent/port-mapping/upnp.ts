@@ -152,12 +152,12 @@ async function fetchFromRouter(
         : { ok: false, reason: 'redirect to another host' },
   }
   // Routers map ports only for the address that the request comes from.
-  const httpAgentsByProtocol = network.createHttpAgents({ localAddress })
+  const httpAgents = network.createHttpAgents({ localAddress })
   const fetched = await fetchWithLimits(url, {
     ...HTTP_LIMITS,
     ...request,
     addressPolicy,
-    httpAgentsByProtocol,
+    httpAgents,
     signal,
   })
   if (!fetched.ok) throw new Error(fetched.reason)

@@ -43,7 +43,7 @@ export type SessionContext = {
   readonly setDhtMode: (mode: Settings['dht']) => void
   readonly hooks: Hooks
   /** Local service discovery (BEP 14), or null if it is disabled. */
-  readonly localServiceDiscovery: LocalServiceDiscovery | null
+  readonly lsd: LocalServiceDiscovery | null
   /** Discovery of trackers on the local network, or null if it is disabled. */
   readonly lanTrackerDiscovery: LanTrackerDiscovery | null
   /** Trackers from `--tracker`, which are used for all public torrents. */

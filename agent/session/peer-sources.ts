@@ -50,7 +50,7 @@ export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): 
  * Returns the connected peers to save for the next start. Private torrents save none, because their peers
  * must come from the tracker (BEP 27).
  */
-export const peersToSaveForNextStart = ({ torrent }: TorrentRun): Candidate[] =>
+export const recentPeersOf = ({ torrent }: TorrentRun): Candidate[] =>
   torrent.contents.private
     ? []
     : [...torrent.peers.values()]
@@ -140,8 +140,7 @@ const extraTrackersOf = (
     : []
 
 export function startPeerDiscovery(context: SessionContext, options: PeerDiscoveryOptions): PeerDiscovery {
-  const { trackerClient, dht, localServiceDiscovery, lanTrackerDiscovery, peerManager, extraTrackerUrls } =
-    context
+  const { trackerClient, dht, lsd, lanTrackerDiscovery, peerManager, extraTrackerUrls } = context
   const { infoHashes, isPrivate, onPeers, onTrackerStatusChange } = options
   let { record } = options
   let dhtSubscriptions: readonly DhtSubscription[] = []
@@ -191,7 +190,7 @@ export function startPeerDiscovery(context: SessionContext, options: PeerDiscove
         })
       : undefined
   const leaveLocal = isSourceAllowed('lsd', isPrivate)
-    ? localServiceDiscovery?.subscribe(infoHashes, (peers) => onPeers('lsd', peers))
+    ? lsd?.subscribe(infoHashes, (peers) => onPeers('lsd', peers))
     : undefined
   return {
     infoHashes,

@@ -118,7 +118,7 @@ function stripForbiddenMagnetPeers(link: string, server: string): string {
  * Downloads the .torrent file that a magnet link names in `xs`. Tries the URLs in order and retries with
  * backoff. Resolves with null if the link has no HTTP source or `signal` aborts. Never rejects.
  */
-export async function fetchTorrentFromMagnetXs(
+export async function fetchExactSource(
   link: string | null,
   { addressPolicy, userAgent, xsDownloadLimit }: SessionContext,
   signal: AbortSignal,

@@ -5,7 +5,7 @@ import { basename, join, sep } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
-import { directoryDeviceAndInode, exists, statRegularFile } from '../storage/fs/file-state.ts'
+import { directoryIdOf, exists, statRegularFile } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
@@ -230,7 +230,7 @@ export async function fileMetadataFingerprint(
   const describe = async (path: string, index: number): Promise<string | null> => {
     const file = states === undefined ? await statRegularFile(path) : states[index]!
     return file === null
-      ? await directoryDeviceAndInode(path)
+      ? await directoryIdOf(path)
       : `${file.inodeAndBirthTime} ${file.sizeBytes} ${file.ctimeNs}`
   }
   return (await Promise.all(paths.map(describe))).join()

@@ -26,7 +26,7 @@ import {
   addDhtNodes,
   announceStatsOf,
   type PeerDiscovery,
-  peersToSaveForNextStart,
+  recentPeersOf,
   startPeerDiscovery,
   startPeriodicScrape,
 } from './peer-sources.ts'
@@ -34,7 +34,7 @@ import { TorrentActivity } from './policy/activity.ts'
 import { NOT_IN_QUEUE, type QueueStatus } from './policy/queue.ts'
 import {
   buildTorrentFile,
-  fetchTorrentFromMagnetXs,
+  fetchExactSource,
   filePrioritiesFromMagnet,
   peersInMagnetLink,
   type TorrentSource,
@@ -117,7 +117,7 @@ export class TorrentHandle {
   /** The error that stops the torrent, or null if there is none. */
   private errorMessage: string | null = null
   /** Additional upload limit for slow seeding, in bytes per second. Null if slow seeding does not apply. */
-  private slowSeedingBytesPerSecond: number | null = null
+  private slowSeedingLimit: number | null = null
   private cachedStatusRow: TorrentRow | null = null
   /** Number of verified pieces when the cached status row was built. */
   private pieceCountOfCachedRow = -1
@@ -504,7 +504,7 @@ export class TorrentHandle {
     })
     this.startDiscovery(false)
     this.metadataDownload.addPeerCandidates('manual', peersInMagnetLink(link))
-    void fetchTorrentFromMagnetXs(link, this.context, this.metadataDownload.signal, (reason) =>
+    void fetchExactSource(link, this.context, this.metadataDownload.signal, (reason) =>
       this.eventLog.add('source-error', reason),
     ).then((found) => found && this.onMetadata(found))
   }
@@ -743,7 +743,7 @@ export class TorrentHandle {
     const saved = this.updateRecordOrLogError({
       ...totals,
       ...this.activity.fieldsToSave(nowMs),
-      recentPeers: peersToSaveForNextStart(run),
+      recentPeers: recentPeersOf(run),
     })
     await this.context.peerManager.closeTorrent(run)
     await saved
@@ -766,7 +766,7 @@ export class TorrentHandle {
     this.record = { ...this.record, ...times }
     const counted = {
       ...transferTotalsOf(this.record, runningTorrent),
-      recentPeers: peersToSaveForNextStart(runningTorrent),
+      recentPeers: recentPeersOf(runningTorrent),
     }
     await this.context.recordStore.save({ ...this.record, ...counted }).catch(() => {})
   }
@@ -806,9 +806,9 @@ export class TorrentHandle {
    * `isDueToGoal` is true if the torrent has reached a seeding goal with the action `slow`.
    */
   setSlowSeedingLimit(up: number | null, isDueToGoal: boolean): void {
-    if (up === this.slowSeedingBytesPerSecond && isDueToGoal === this.isSlowedByGoal) return
+    if (up === this.slowSeedingLimit && isDueToGoal === this.isSlowedByGoal) return
     this.isSlowedByGoal = isDueToGoal
-    this.slowSeedingBytesPerSecond = up
+    this.slowSeedingLimit = up
     this.cachedStatusRow = null
     this.applyRateLimits()
   }
@@ -816,9 +816,9 @@ export class TorrentHandle {
   private applyRateLimits(): void {
     const { downLimit: down, upLimit } = this.record
     const up =
-      this.slowSeedingBytesPerSecond === null
+      this.slowSeedingLimit === null
         ? upLimit
-        : Math.min(upLimit ?? this.slowSeedingBytesPerSecond, this.slowSeedingBytesPerSecond)
+        : Math.min(upLimit ?? this.slowSeedingLimit, this.slowSeedingLimit)
     this.runningTorrent?.setRateLimits({ down, up })
   }
 
@@ -1016,7 +1016,7 @@ export class TorrentHandle {
       queuePosition: this.queueStatus.position,
       trackerStatuses,
       peers,
-      slowed: this.slowSeedingBytesPerSecond !== null,
+      slowed: this.slowSeedingLimit !== null,
     })
     if (
       cachedStatusRow === null ||

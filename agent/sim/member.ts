@@ -55,7 +55,7 @@ export class SimulatedAgent {
   /** Round-robin queue of peers with pending uploads. */
   private readonly roundRobinUploadPeers: PeerNumber[] = []
   downlinkBusyUntilMs = 0
-  private readonly stateMachineEffects: TorrentEffects
+  private readonly effects: TorrentEffects
 
   constructor(
     world: SimulatedPeerNetwork,
@@ -70,12 +70,12 @@ export class SimulatedAgent {
     this.peerId = random.bytes(20)
     const settings = { peerId: this.peerId, ...options.torrentSettings }
     this.torrent = newTorrent(contents, options.initialBitfield, () => random.nextFraction(), settings)
-    this.stateMachineEffects = this.makeEffects()
+    this.effects = this.makeEffects()
     this.handleEvent({ kind: 'buffers', pieces: options.maxPieceBuffers })
   }
 
   handleEvent(event: TorrentEvent): void {
-    if (!this.hasLeft) step(this.torrent, event, this.world.clock.now(), this.stateMachineEffects)
+    if (!this.hasLeft) step(this.torrent, event, this.world.clock.now(), this.effects)
   }
 
   /** Receives a peer message from a simulated connection. For a block, `data` marks it valid or corrupt. */

@@ -81,10 +81,10 @@ export async function openSharedServices(
   })
   shutdownCleanups.push(() => trackerClient.stop())
   const usesMulticast = config.lsd && !network.isProxied
-  const localServiceDiscovery = usesMulticast
+  const lsd = usesMulticast
     ? openLocalDiscovery({ network, getListenPort: () => peerManager.listenPort })
     : null
-  shutdownCleanups.push(() => localServiceDiscovery?.stop())
+  shutdownCleanups.push(() => lsd?.stop())
   const lanTrackerDiscovery = usesMulticast
     ? openLanTrackerDiscovery({ network, savedTiers: found.tiers, onTiersChanged: found.saveDiscoveredTiers })
     : null
@@ -99,7 +99,7 @@ export async function openSharedServices(
     setListenPort: manageListenPort(network, peerManager, udpPort, log),
     trackerClient,
     signer,
-    localServiceDiscovery,
+    lsd,
     lanTrackerDiscovery,
     now: Date.now,
     addressPolicy: newAddressPolicy(config.trackers, network),

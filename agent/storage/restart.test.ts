@@ -36,7 +36,7 @@ test('after a clean shutdown, rehashes nothing and keeps the blocks of partial p
   const second = await openTestStore(paths)
   assert.equal(second.piecesHashedOnOpen, 0)
   assert.deepEqual(verifiedPieces(second), integerRange(0, 12))
-  assert.deepEqual([...second.store.blockBitfieldByPartialPiece], [[13, Uint8Array.of(0b0100_0000)]])
+  assert.deepEqual([...second.store.partial], [[13, Uint8Array.of(0b0100_0000)]])
   assert.deepEqual(second.store.callerData, { uploaded: 7 })
   for (const begin of [0, 2 * BLOCK_BYTES, 3 * BLOCK_BYTES])
     await deliverBlockToStore(

@@ -54,10 +54,10 @@ export type StoreEvents = {
 class StoreClosedError extends Error {}
 
 /** The state found when the storage was opened, and the piece verifier. */
-export type InitialStoreState = Pick<ResumeData, 'have' | 'partial' | 'unverifiedCompleteFiles' | 'extra'> & {
+export type InitialStoreState = Pick<ResumeData, 'have' | 'partial' | 'unverifiedFiles' | 'extra'> & {
   readonly verifier: PieceVerifier
   /** Bitfield of the pieces that were hashed while opening, high bit first. */
-  readonly newlyVerifiedBitfield: Uint8Array
+  readonly newlyVerified: Uint8Array
 }
 
 /** Persists the resume data. At each save, a callback supplies the caller's own JSON to store with it. */
@@ -67,7 +67,7 @@ export class TorrentStore implements MemoryConsumer {
   /** Bitfield of the verified pieces on disk, high bit first (BEP 3). */
   readonly have: Uint8Array
   /** For each partial piece from a previous run, a bitfield of its blocks on disk, high bit first. */
-  readonly blockBitfieldByPartialPiece: ReadonlyMap<number, Uint8Array>
+  readonly partial: ReadonlyMap<number, Uint8Array>
   /** The caller's own JSON that was stored with the resume data. */
   readonly callerData: unknown
   readonly pieceLengthBytes: number
@@ -80,7 +80,7 @@ export class TorrentStore implements MemoryConsumer {
   private readonly completedFileCheck: CompletedFileCheck
   private readonly closeController = new AbortController()
   /** Bitfield of the pieces that have passed a hash check since the store was opened. */
-  private readonly hashedSinceOpenBitfield: Uint8Array
+  private readonly hashedSinceOpen: Uint8Array
   private missingPieceCount: number
   private lastQueuedSave: Promise<void> = Promise.resolve()
   private scheduledSave: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
@@ -98,8 +98,8 @@ export class TorrentStore implements MemoryConsumer {
     this.pieceLengthBytes = contents.pieceLengthBytes
     this.have = found.have
     fileSet.fileGuard.ledger.verifiedBitfield = found.have
-    this.hashedSinceOpenBitfield = found.newlyVerifiedBitfield
-    this.blockBitfieldByPartialPiece = found.partial
+    this.hashedSinceOpen = found.newlyVerified
+    this.partial = found.partial
     this.callerData = found.extra
     this.missingPieceCount = contents.piecesCount - countSetBits(found.have)
     this.disk = disk
@@ -129,8 +129,8 @@ export class TorrentStore implements MemoryConsumer {
       hashPool: disk.hashPool,
       signal: this.closeController.signal,
       hasPiece: (piece: number) => this.hasPiece(piece),
-      wasHashedByThisProcess: (piece: number) => hasBit(this.hashedSinceOpenBitfield, piece),
-      rehashAllPieces: disk.rehashCompletedFiles,
+      wasHashedByThisProcess: (piece: number) => hasBit(this.hashedSinceOpen, piece),
+      rehashCompletedFiles: disk.rehashCompletedFiles,
       onHashFailure: (piece: number) =>
         this.markPieceLost(piece, 'the data read back differs from the data written'),
       onFileChanged: events.onFileChanged,
@@ -139,13 +139,13 @@ export class TorrentStore implements MemoryConsumer {
         events.onCompleteFilesChecked()
       },
     }
-    this.completedFileCheck = new CompletedFileCheck(fileCheckOptions, found.unverifiedCompleteFiles)
+    this.completedFileCheck = new CompletedFileCheck(fileCheckOptions, found.unverifiedFiles)
     disk.register(this, this.missingPieceCount > 0)
   }
 
   /** Progress of verifying completed files on disk, from 0 to 1. Null if no check is pending. */
   get checkProgress(): number | null {
-    return this.completedFileCheck.unverifiedCompleteFiles.size === 0
+    return this.completedFileCheck.unverifiedFiles.size === 0
       ? null
       : this.completedFileCheck.progressFraction
   }
@@ -176,7 +176,7 @@ export class TorrentStore implements MemoryConsumer {
     this.pieceBuffers.verifyPiece(piece, withHashes).then(
       ({ ok, blockHashes: hashes }) => {
         if (ok) {
-          setBit(this.hashedSinceOpenBitfield, piece)
+          setBit(this.hashedSinceOpen, piece)
           this.setHasPiece(piece, true)
         }
         if (!this.closeController.signal.aborted) this.events.onPieceHashChecked(piece, ok, hashes)
@@ -237,7 +237,7 @@ export class TorrentStore implements MemoryConsumer {
       (piece) => this.hasPiece(piece) || this.pieceBuffers.isInProgress(piece),
     )
     await this.saveResumeData()
-    if (this.fileSet.skippedFileIndexes.size === 0)
+    if (this.fileSet.skippedFiles.size === 0)
       await this.fileSet.withWritesPaused(() => this.fileSet.fileGuard.deletePartsFile())
     this.completedFileCheck.onFilesUnskipped(restored)
   }
@@ -377,12 +377,12 @@ export class TorrentStore implements MemoryConsumer {
     // If another torrent writes to the same files, it may have added pieces that this one lacks. Save inode 0
     // in that case, so that the next start hashes all files. The saved size and mtime still reveal an edit.
     const mayLag = fileGuard.ledger.ledgersSharingFiles.size > 0 && this.missingPieceCount > 0
-    const fileStats = fileGuard.lastKnownFileStats.map((stamp) =>
+    const fileStats = fileGuard.knownStats.map((stamp) =>
       mayLag && stamp !== null ? { ...stamp, inode: 0n } : stamp,
     )
     const have = Uint8Array.from(this.have)
-    const unverifiedCompleteFiles = new Set(this.completedFileCheck.unverifiedCompleteFiles)
-    const skippedFileIndexes = new Set(fileSet.skippedFileIndexes)
+    const unverifiedFiles = new Set(this.completedFileCheck.unverifiedFiles)
+    const skippedFiles = new Set(fileSet.skippedFiles)
     const written = [...fileSet.recentlyWrittenFiles]
     fileSet.recentlyWrittenFiles.clear()
     try {
@@ -397,8 +397,8 @@ export class TorrentStore implements MemoryConsumer {
       have,
       partial,
       fileStats,
-      skippedFileIndexes,
-      unverifiedCompleteFiles,
+      skippedFiles,
+      unverifiedFiles,
       extra: this.resumeWriter.callerData(),
     })
   }

@@ -7,7 +7,7 @@ import type { Contents } from '../../wire/bittorrent/contents.ts'
 import { bitfieldByteLength } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
 import { replaceFileAtomically } from './fs/atomic-write.ts'
-import { directoryDeviceAndInode, isFileStatUnchanged } from './fs/file-state.ts'
+import { directoryIdOf, isFileStatUnchanged } from './fs/file-state.ts'
 import { FileLayout } from './fs/layout.ts'
 import { FileGuard } from './guard/guard.ts'
 import { isWritableRole, OwnershipLedger } from './guard/ledger.ts'
@@ -90,7 +90,7 @@ async function openStoreAwaitingV2Hashes(
   { layout, ledger, disk, verifier }: TorrentFilesContext,
   events: StoreEvents,
 ): Promise<TorrentStore> {
-  const rootId = (await directoryDeviceAndInode(ledger.root)) ?? ''
+  const rootId = (await directoryIdOf(ledger.root)) ?? ''
   const guard = new FileGuard(
     ledger,
     disk,
@@ -100,9 +100,9 @@ async function openStoreAwaitingV2Hashes(
   const none = (): Uint8Array => new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
   const found = {
     have: none(),
-    newlyVerifiedBitfield: none(),
+    newlyVerified: none(),
     partial: new Map(),
-    unverifiedCompleteFiles: new Set<number>(),
+    unverifiedFiles: new Set<number>(),
     extra: null,
     verifier,
   }
@@ -125,41 +125,37 @@ export async function openStore(
   const { layout, ledger, verifier, resumeData } = data
   if (await needsV2HashesToCheckFiles(data, root, options))
     return await openStoreAwaitingV2Hashes(data, events)
-  const { fileStats, have, newlyVerifiedBitfield, blockBitfieldByPartialPiece } =
-    await checkFilesAndResolvePaths(data, root, options)
-  const rootId = (await directoryDeviceAndInode(root)) ?? ''
+  const { fileStats, have, newlyVerified, partial } = await checkFilesAndResolvePaths(data, root, options)
+  const rootId = (await directoryIdOf(root)) ?? ''
   // An unchanged file keeps its saved metadata. Otherwise a new hard link would alter the ctime and link
   // count that later checks compare with.
-  const lastKnownFileStats = fileStats.map((now, file) =>
+  const knownStats = fileStats.map((now, file) =>
     isFileStatUnchanged(resumeData?.fileStats[file] ?? null, now) ? resumeData!.fileStats[file]! : now,
   )
-  const guard = new FileGuard(ledger, disk, rootId, lastKnownFileStats)
+  const guard = new FileGuard(ledger, disk, rootId, knownStats)
   for (const [file, state] of fileStats.entries())
     if (state !== null && isWritableRole(ledger.files[file]!.role))
       ledger.statAfterLastWriteByFile.set(file, state)
   if (options.onFileNameConflict !== undefined) guard.onFileNameConflict = options.onFileNameConflict
-  const files = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFileIndexes)
+  const files = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFiles)
   try {
     for (const [file, { lengthBytes, padding }] of contents.files.entries())
-      if (lengthBytes === 0 && !padding && lastKnownFileStats[file] === null)
+      if (lengthBytes === 0 && !padding && knownStats[file] === null)
         await files.writeFile(file, 0, []).catch(throwUnlessReadOnlyError)
   } catch (error) {
     await files.close()
     throw error
   }
-  const unverifiedCompleteFiles = new Set(
-    resumeData?.unverifiedCompleteFiles
+  const unverifiedFiles = new Set(
+    resumeData?.unverifiedFiles
       .values()
-      .filter(
-        (file) =>
-          lastKnownFileStats[file] === resumeData.fileStats[file] && lastKnownFileStats[file] !== null,
-      ),
+      .filter((file) => knownStats[file] === resumeData.fileStats[file] && knownStats[file] !== null),
   )
   const found = {
     have,
-    partial: blockBitfieldByPartialPiece,
-    newlyVerifiedBitfield,
-    unverifiedCompleteFiles,
+    partial,
+    newlyVerified,
+    unverifiedFiles,
     extra: resumeData?.extra,
     verifier,
   }
@@ -171,7 +167,7 @@ export async function openStore(
   const isCurrent =
     resumeData !== null &&
     Buffer.compare(resumeData.have, have) === 0 &&
-    lastKnownFileStats.every((stamp, file) => stamp === resumeData.fileStats[file])
+    knownStats.every((stamp, file) => stamp === resumeData.fileStats[file])
   // If this save fails, the next start only has to hash the files again.
   if (!isCurrent) await store.saveResumeData().catch(() => {})
   return store

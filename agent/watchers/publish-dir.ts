@@ -91,8 +91,7 @@ export async function watchPublishFolder(options: PublishDirWatcherOptions): Pro
       seen = await scanDirectory(folder, seen)
       delayMs = Math.max(MIN_SCAN_INTERVAL_MS, PAUSE_TO_SCAN_TIME_RATIO * (performance.now() - startMs))
       await unpublishChangedEntries(options, seen)
-      for (const [path, entry] of seen)
-        if (!signal.aborted) await publishIfUnchangedSinceScan(options, path, entry)
+      for (const [path, entry] of seen) if (!signal.aborted) await publishIfStable(options, path, entry)
     } catch (error) {
       // The directory may be temporarily missing, as with a disconnected disk. Retry at the next scan.
       log.debug({ folder, reason: (error as Error).message }, 'cannot scan the publish directory')
@@ -155,7 +154,7 @@ async function unpublishChangedEntries(
   }
 }
 
-async function publishIfUnchangedSinceScan(
+async function publishIfStable(
   options: PublishDirWatcherOptions,
   path: string,
   entry: ScannedEntry,

@@ -33,7 +33,7 @@ export type WebSeedReaderOptions = {
   readonly addressPolicy: AddressPolicy
   readonly userAgent: string
   /** HTTP connection pools by URL protocol (`http:` or `https:`). */
-  readonly httpAgentsByProtocol: Readonly<Record<string, Agent>>
+  readonly httpAgents: Readonly<Record<string, Agent>>
   /** The download rate limiter. The reader charges it for the response bytes that it discards. */
   readonly downloadLimiter: RateLimiter
   /**
@@ -153,7 +153,7 @@ export class WebSeedReader {
 
   /** Sends an HTTP range request from `from` to at least `minEnd`, extended over following needed pieces. */
   private async requestRange(fileIndex: number, from: number, minEnd: number): Promise<OpenHttpResponse> {
-    const { url, contents, addressPolicy, httpAgentsByProtocol, userAgent } = this.options
+    const { url, contents, addressPolicy, httpAgents, userAgent } = this.options
     const size = contents.files[fileIndex]!.lengthBytes
     const wantedEnd = Math.max(minEnd, this.chooseRangeEndOffset(fileIndex, from))
     const headers = {
@@ -166,7 +166,7 @@ export class WebSeedReader {
     const { response } = await this.closeIfTimedOut(
       openFollowingRedirects(webSeedFileUrl(url, contents, fileIndex), {
         addressPolicy,
-        httpAgentsByProtocol,
+        httpAgents,
         headers,
         signal,
       }),

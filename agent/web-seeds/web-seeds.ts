@@ -38,7 +38,7 @@ type WebSeedState = {
   /** The number by which the torrent identifies this web seed's latest connection. */
   peerNumber: PeerNumber
   ignoresRange: boolean
-  consecutiveFailureCount: number
+  consecutiveFailures: number
   /** Earliest time of the next connection attempt. */
   nextConnectAtMs: number
   /** The error that ended the last session, or null if there was none. */
@@ -89,7 +89,7 @@ export class WebSeeds {
         session: null,
         peerNumber: 0,
         ignoresRange: false,
-        consecutiveFailureCount: 0,
+        consecutiveFailures: 0,
         nextConnectAtMs: 0,
         problem: null,
       }
@@ -143,7 +143,7 @@ export class WebSeeds {
     const options = {
       ...this.options,
       url,
-      httpAgentsByProtocol: this.httpAgents,
+      httpAgents: this.httpAgents,
       downloadLimiter: torrentRun.createRateLimitersFor(address).down,
       isPieceNeeded: (piece: number) =>
         torrentRun.torrent.picker.isWantedAndMissing(piece) && fileFailures.isPieceAvailable(piece),
@@ -169,10 +169,10 @@ export class WebSeeds {
   private onSessionEnded(slot: WebSeedState, { serverError, receivedBlockBytes }: WebSeed): void {
     slot.session = null
     slot.problem = serverError?.message ?? null
-    if (receivedBlockBytes > 0) slot.consecutiveFailureCount = 0
+    if (receivedBlockBytes > 0) slot.consecutiveFailures = 0
     // Wait before reconnecting, even if the torrent closed the session and the server did not fail.
-    const wait = backoffMs(slot.consecutiveFailureCount)
-    if (serverError !== null) slot.consecutiveFailureCount++
+    const wait = backoffMs(slot.consecutiveFailures)
+    if (serverError !== null) slot.consecutiveFailures++
     slot.nextConnectAtMs = performance.now() + Math.max(wait, 1000 * (serverError?.retryAfterSeconds ?? 0))
   }
 

@@ -112,7 +112,7 @@ export class DhtProtocolNode {
   private readonly announceTokens: AnnounceTokenIssuer
   private readonly rateLimiter: QueryRateLimiter
   private readonly externalAddressVotes = new ExternalAddressVotes()
-  private readonly queriesByTransactionId = new Map<number, PendingQuery>()
+  private readonly pendingQueries = new Map<number, PendingQuery>()
   private readonly runningLookups = new Set<RunningLookup>()
   private bootstrapNodes: readonly Endpoint[] = []
   /** True once a bootstrap node or a saved node has responded. */
@@ -210,9 +210,9 @@ export class DhtProtocolNode {
    * about once per second.
    */
   tick(now: number): void {
-    for (const [transaction, { sentAtMs, to, onResponse }] of this.queriesByTransactionId) {
+    for (const [transaction, { sentAtMs, to, onResponse }] of this.pendingQueries) {
       if (now - sentAtMs < QUERY_TIMEOUT_MS) break
-      this.queriesByTransactionId.delete(transaction)
+      this.pendingQueries.delete(transaction)
       this.counters.queryTimeouts++
       // If no node has responded since this query was sent, our own network may be down, so do not penalize
       // this node.
@@ -236,7 +236,7 @@ export class DhtProtocolNode {
   close(): void {
     for (const { peerSearch } of this.runningLookups) peerSearch?.onEnd(0)
     this.runningLookups.clear()
-    this.queriesByTransactionId.clear()
+    this.pendingQueries.clear()
   }
 
   get hasRunningLookups(): boolean {
@@ -261,7 +261,7 @@ export class DhtProtocolNode {
       return
     }
     for (;;) {
-      if (this.queriesByTransactionId.size >= MAX_PENDING_QUERIES) return
+      if (this.pendingQueries.size >= MAX_PENDING_QUERIES) return
       const candidate = lookup.takeNextNodeToQuery(now)
       if (candidate === null) break
       const want =
@@ -357,14 +357,14 @@ export class DhtProtocolNode {
   ): void {
     const transaction = this.options.randomBytes(4)
     if (
-      this.queriesByTransactionId.size >= MAX_PENDING_QUERIES ||
-      this.queriesByTransactionId.has(readTransactionId(transaction))
+      this.pendingQueries.size >= MAX_PENDING_QUERIES ||
+      this.pendingQueries.has(readTransactionId(transaction))
     ) {
       onResponse(null, now)
       return
     }
     const to = { address, port }
-    this.queriesByTransactionId.set(readTransactionId(transaction), { to, sentAtMs: now, onResponse })
+    this.pendingQueries.set(readTransactionId(transaction), { to, sentAtMs: now, onResponse })
     this.sendDatagram(encodeQuery(transaction, this.id, query, this.options.readOnly), to)
   }
 
@@ -391,12 +391,12 @@ export class DhtProtocolNode {
     now: number,
   ): void {
     const transaction = message.transaction.length === 4 ? readTransactionId(message.transaction) : -1
-    const pending = this.queriesByTransactionId.get(transaction)
+    const pending = this.pendingQueries.get(transaction)
     if (pending === undefined || endpointKey(pending.to) !== endpointKey(from)) {
       this.counters.unsolicited++
       return
     }
-    this.queriesByTransactionId.delete(transaction)
+    this.pendingQueries.delete(transaction)
     this.lastResponseAtMs = now
     if (message.kind === 'error') {
       pending.onResponse(null, now)

@@ -51,7 +51,7 @@ export type AnnounceContext = {
   /** Null with a bound interface or a proxy, because the DNS queries for the records would bypass them. */
   readonly bep34Records: Bep34RecordCache | null
   readonly peerNameResolver: PeerHostNameResolver
-  readonly httpAgentsByProtocol: Readonly<Record<string, Agent>>
+  readonly httpAgents: Readonly<Record<string, Agent>>
   readonly userAgent: string
   readonly announceKey: number
   /** Signs announces. Null disables signing. */
@@ -286,7 +286,7 @@ async function announceHttp(
   const announce = `${withoutFragment}${withoutFragment.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
   const fetched = await fetchWithLimits(params.signer?.signUrl(announce) ?? announce, {
     addressPolicy: context.addressPolicy,
-    httpAgentsByProtocol: context.httpAgentsByProtocol,
+    httpAgents: context.httpAgents,
     family,
     signal,
     timeoutMs: HTTP_TIMEOUT_MS,

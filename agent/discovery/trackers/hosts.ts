@@ -6,13 +6,13 @@
 const MAX_REMEMBERED_HOSTS = 10_000
 
 export class TrackerHosts {
-  private readonly unionFindParentByHost = new Map<string, string>()
+  private readonly parentByHost = new Map<string, string>()
   private readonly unresponsiveEndpoints = new Set<string>()
 
   markSameTracker(a: string, b: string): void {
-    if (this.unionFindParentByHost.size >= MAX_REMEMBERED_HOSTS) this.unionFindParentByHost.clear()
+    if (this.parentByHost.size >= MAX_REMEMBERED_HOSTS) this.parentByHost.clear()
     const [first, second] = [this.findUnionFindRoot(a), this.findUnionFindRoot(b)]
-    if (first !== second) this.unionFindParentByHost.set(first, second)
+    if (first !== second) this.parentByHost.set(first, second)
   }
 
   /**
@@ -39,13 +39,9 @@ export class TrackerHosts {
 
   private findUnionFindRoot(host: string): string {
     let root = host
-    for (
-      let next = this.unionFindParentByHost.get(root);
-      next !== undefined;
-      next = this.unionFindParentByHost.get(root)
-    )
+    for (let next = this.parentByHost.get(root); next !== undefined; next = this.parentByHost.get(root))
       root = next
-    if (root !== host) this.unionFindParentByHost.set(host, root)
+    if (root !== host) this.parentByHost.set(host, root)
     return root
   }
 }

@@ -132,13 +132,13 @@ export class PausedTorrentScraper {
   ): Promise<readonly (SwarmCounts | undefined)[] | null> {
     const baseUrl = scrapeUrl(url.split('#')[0]!)
     if (baseUrl === null) return null
-    const { addressPolicy, httpAgentsByProtocol, userAgent } = this.context
+    const { addressPolicy, httpAgents, userAgent } = this.context
     const fullUrl = `${baseUrl}${baseUrl.includes('?') ? '&' : '?'}${scrapeQuery(infoHashes)}`
     const fetched = await fetchWithLimits(
       chooseSignerForTracker(this.context, url, false)?.signUrl(fullUrl) ?? fullUrl,
       {
         addressPolicy,
-        httpAgentsByProtocol,
+        httpAgents,
         signal: this.stopController.signal,
         timeoutMs: HTTP_TIMEOUT_MS,
         maxBytes: MAX_RESPONSE_BYTES,

@@ -125,7 +125,7 @@ export type TrackerClient = {
 
 export function openTrackers(options: TrackerClientOptions): TrackerClient {
   const { network } = options.addressPolicy
-  const httpAgentsByProtocol = network.createHttpAgents(HTTP_AGENT_OPTIONS)
+  const httpAgents = network.createHttpAgents(HTTP_AGENT_OPTIONS)
   const trackerHosts = new TrackerHosts()
   const bep34Records = network.isDirect ? new Bep34RecordCache(options.nameServers) : null
   const udpClient = openUdpTrackerClient(trackerHosts, network)
@@ -135,7 +135,7 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     signer: null,
     ...options,
     udpClient,
-    httpAgentsByProtocol,
+    httpAgents,
     trackerHosts,
     bep34Records,
     peerNameResolver: new PeerHostNameResolver(createDnsCache({ lookup: network.lookup })),
@@ -183,7 +183,7 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
       for (const torrent of torrents) torrent.cancelRequests()
       udpClient.close()
       bep34Records?.stop()
-      for (const agent of Object.values(httpAgentsByProtocol)) agent.destroy()
+      for (const agent of Object.values(httpAgents)) agent.destroy()
     },
   }
 }

@@ -211,8 +211,8 @@ const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
 export class TorrentRecordStore {
   private readonly folder: string
   /** The most recently queued write of each torrent's record, by info-hash. */
-  private readonly lastWriteByInfoHash = new Map<string, Promise<void>>()
-  private readonly unsavedRecordByInfoHash = new Map<string, TorrentRecord>()
+  private readonly lastWrites = new Map<string, Promise<void>>()
+  private readonly unsavedRecords = new Map<string, TorrentRecord>()
 
   constructor(dataDir: string) {
     this.folder = join(dataDir, 'torrents')
@@ -252,25 +252,25 @@ export class TorrentRecordStore {
    */
   save(record: TorrentRecord): Promise<void> {
     const { infoHash } = record
-    this.unsavedRecordByInfoHash.set(infoHash, record)
-    const writing = this.lastWriteByInfoHash.get(infoHash) ?? Promise.resolve()
+    this.unsavedRecords.set(infoHash, record)
+    const writing = this.lastWrites.get(infoHash) ?? Promise.resolve()
     const write: Promise<void> = writing
       .catch(() => {})
       .then(async () => {
-        const last = this.unsavedRecordByInfoHash.get(infoHash)
+        const last = this.unsavedRecords.get(infoHash)
         if (last === undefined) return
-        this.unsavedRecordByInfoHash.delete(infoHash)
+        this.unsavedRecords.delete(infoHash)
         await writeStateFile(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
           // This write also carried the changes of later `save` calls. Queue the record again, so that those
           // calls retry the write instead of reporting success.
-          if (this.lastWriteByInfoHash.get(infoHash) !== write && !this.unsavedRecordByInfoHash.has(infoHash))
-            this.unsavedRecordByInfoHash.set(infoHash, last)
+          if (this.lastWrites.get(infoHash) !== write && !this.unsavedRecords.has(infoHash))
+            this.unsavedRecords.set(infoHash, last)
           throw error
         })
       })
-    this.lastWriteByInfoHash.set(infoHash, write)
+    this.lastWrites.set(infoHash, write)
     const done = (): void => {
-      if (this.lastWriteByInfoHash.get(infoHash) === write) this.lastWriteByInfoHash.delete(infoHash)
+      if (this.lastWrites.get(infoHash) === write) this.lastWrites.delete(infoHash)
     }
     write.then(done, done)
     return write
@@ -301,8 +301,8 @@ export class TorrentRecordStore {
   }
 
   async deleteTorrentState(infoHash: string): Promise<void> {
-    this.unsavedRecordByInfoHash.delete(infoHash)
-    await this.lastWriteByInfoHash.get(infoHash)?.catch(() => {})
+    this.unsavedRecords.delete(infoHash)
+    await this.lastWrites.get(infoHash)?.catch(() => {})
     // Delete the JSON record first. Without it, the torrent's .torrent and resume files are ignored at
     // startup.
     await removeFile(join(this.folder, `${infoHash}.json`))

@@ -75,7 +75,7 @@ export const exists = (path: string): Promise<boolean> =>
 /**
  * Returns `DEVICE INODE` of a directory, which is the same under each of its names. Null if it is missing.
  */
-export async function directoryDeviceAndInode(path: string): Promise<string | null> {
+export async function directoryIdOf(path: string): Promise<string | null> {
   const stats = await stat(path, { bigint: true }).catch(() => null)
   return stats?.isDirectory() ? `${stats.dev} ${stats.ino}` : null
 }

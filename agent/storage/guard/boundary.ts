@@ -3,7 +3,7 @@
 
 import { mkdir, realpath } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { directoryDeviceAndInode, errnoError } from '../fs/file-state.ts'
+import { directoryIdOf, errnoError } from '../fs/file-state.ts'
 
 /**
  * Where a path lies: in a directory that torrents may use (`allowed`), in the agent's own data directory
@@ -36,19 +36,19 @@ export class WriteBoundary {
     if ((await this.isInPublishDir(path)) && !(root !== undefined && (await this.isInPublishDir(root))))
       return 'outside'
     const [allowed, reserved] = await Promise.all([
-      deviceAndInodeOfDirs(this.allowedDirs),
-      deviceAndInodeOfDirs(this.agentDataDirs),
+      directoryIdsOf(this.allowedDirs),
+      directoryIdsOf(this.agentDataDirs),
     ])
-    const ancestors = await ancestorDevicesAndInodes(path)
+    const ancestors = await ancestorIdsOf(path)
     for (const id of ancestors) {
       if (reserved.includes(id)) return 'reserved'
       if (allowed.includes(id)) return 'allowed'
     }
     if (root === undefined) return 'outside'
-    if (path !== root && !ancestors.includes((await directoryDeviceAndInode(root)) ?? '')) return 'outside'
+    if (path !== root && !ancestors.includes((await directoryIdOf(root)) ?? '')) return 'outside'
     // The torrent's directory resolves to a place outside the allowed directories. That is accepted, unless
     // its unresolved path is inside an allowed directory, which means that a symbolic link escapes from it.
-    return (await deviceAndInodeOfDirs(withAncestors(root))).some((id) => allowed.includes(id))
+    return (await directoryIdsOf(withAncestors(root))).some((id) => allowed.includes(id))
       ? 'outside'
       : 'allowed'
   }
@@ -58,7 +58,7 @@ export class WriteBoundary {
    * outside the allowed directories.
    */
   async createDownloadDir(root: string): Promise<void> {
-    if ((await directoryDeviceAndInode(root)) !== null) return
+    if ((await directoryIdOf(root)) !== null) return
     if ((await this.accessZoneOf(root, root)) === 'outside')
       throw errnoError(
         'EACCES',
@@ -69,28 +69,27 @@ export class WriteBoundary {
 
   /** True if `path`, which need not exist, is or lies in the directory of `--publish-dir`. */
   async isInPublishDir(path: string): Promise<boolean> {
-    const id = this.publishDir === null ? null : await directoryDeviceAndInode(this.publishDir)
-    return id !== null && (await ancestorDevicesAndInodes(path)).includes(id)
+    const id = this.publishDir === null ? null : await directoryIdOf(this.publishDir)
+    return id !== null && (await ancestorIdsOf(path)).includes(id)
   }
 
   /** True if `path` is, or contains, a directory that is reserved for the agent's own state. */
   async containsAgentDataDir(path: string): Promise<boolean> {
-    const id = await directoryDeviceAndInode(path)
+    const id = await directoryIdOf(path)
     if (id === null) return false
-    for (const directory of this.agentDataDirs)
-      if ((await ancestorDevicesAndInodes(directory)).includes(id)) return true
+    for (const directory of this.agentDataDirs) if ((await ancestorIdsOf(directory)).includes(id)) return true
     return false
   }
 }
 
-const deviceAndInodeOfDirs = async (paths: readonly string[]): Promise<string[]> =>
-  (await Promise.all(paths.map(directoryDeviceAndInode))).filter((id) => id !== null)
+const directoryIdsOf = async (paths: readonly string[]): Promise<string[]> =>
+  (await Promise.all(paths.map(directoryIdOf))).filter((id) => id !== null)
 
 /** Returns `DEVICE INODE` of each existing directory on the path after resolving links, innermost first. */
-async function ancestorDevicesAndInodes(path: string): Promise<string[]> {
+async function ancestorIdsOf(path: string): Promise<string[]> {
   const resolved = await realpath(path).catch(() => null)
-  if (resolved === null) return dirname(path) === path ? [] : await ancestorDevicesAndInodes(dirname(path))
-  return await deviceAndInodeOfDirs(withAncestors(resolved))
+  if (resolved === null) return dirname(path) === path ? [] : await ancestorIdsOf(dirname(path))
+  return await directoryIdsOf(withAncestors(resolved))
 }
 
 const withAncestors = (path: string): string[] =>

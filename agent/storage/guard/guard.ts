@@ -5,7 +5,7 @@ import { constants } from 'node:fs'
 import { type FileHandle, open } from 'node:fs/promises'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import {
-  directoryDeviceAndInode,
+  directoryIdOf,
   errnoError,
   type FileState,
   type FileStatSnapshot,
@@ -49,48 +49,48 @@ export class FileGuard {
    * The last known size, timestamps and inode of each file. Only the agent's own writes update them, so a
    * difference reveals a change by another program.
    */
-  readonly lastKnownFileStats: (FileStatSnapshot | null)[]
+  readonly knownStats: (FileStatSnapshot | null)[]
   /** Called with the old and new path when a conflict makes the download continue under another file name. */
   onFileNameConflict: (from: string, to: string) => void = () => {}
   private readonly registry: LedgerRegistry
-  private readonly fileHandleCache: FileHandleCache
+  private readonly fileHandles: FileHandleCache
   private readonly rootId: string
   private readonly pathManager: TorrentPathManager
   private readonly guardId = ++lastGuardId
   private readonly copyAbortController = new AbortController()
   /** The last queued operation of each file. The kernel serializes writes to one file anyway. */
-  private readonly operationQueueByFile = new Map<number, Promise<void>>()
-  private readonly writeBurstTimerByFile = new Map<number, NodeJS.Timeout>()
+  private readonly operationQueues = new Map<number, Promise<void>>()
+  private readonly burstTimers = new Map<number, NodeJS.Timeout>()
   private nextFileToScan = 0
 
   /**
-   * `rootId` identifies the torrent's download directory, as `DEVICE INODE`. `lastKnownFileStats` has null for a
+   * `rootId` identifies the torrent's download directory, as `DEVICE INODE`. `knownStats` has null for a
    * file that does not exist.
    */
   constructor(
     ledger: OwnershipLedger,
-    { registry, fileHandleCache }: { registry: LedgerRegistry; fileHandleCache: FileHandleCache },
+    { registry, fileHandles }: { registry: LedgerRegistry; fileHandles: FileHandleCache },
     rootId: string,
-    lastKnownFileStats: readonly (FileStatSnapshot | null)[],
+    knownStats: readonly (FileStatSnapshot | null)[],
   ) {
     this.ledger = ledger
     this.registry = registry
-    this.fileHandleCache = fileHandleCache
+    this.fileHandles = fileHandles
     this.rootId = rootId
-    this.lastKnownFileStats = [...lastKnownFileStats]
+    this.knownStats = [...knownStats]
     this.pathManager = new TorrentPathManager(ledger, registry)
   }
 
   /** False if the download directory is gone or is another directory now, as after an unmount. */
   async isDownloadDirPresent(): Promise<boolean> {
-    return (await directoryDeviceAndInode(this.ledger.root)) === this.rootId
+    return (await directoryIdOf(this.ledger.root)) === this.rootId
   }
 
   /**
    * Runs `work` with the file open for reading. Throws `FileChangedError` if another program has changed it.
    */
   withFileOpenForReading<T>(file: number, work: (handle: FileHandle) => Promise<T>): Promise<T> {
-    return this.fileHandleCache.withOpenFile(
+    return this.fileHandles.withOpenFile(
       this.handleCacheKeyOf(file),
       false,
       () => this.openToRead(file),
@@ -105,24 +105,24 @@ export class FileGuard {
    */
   write(file: number, write: GuardedWrite): Promise<void> {
     return this.enqueueFileOperation(file, async () => {
-      if (!this.writeBurstTimerByFile.has(file) && !(await this.prepareWriteBurst(file, write))) return
+      if (!this.burstTimers.has(file) && !(await this.prepareWriteBurst(file, write))) return
       try {
         if (this.isPieceVerifiedByOtherTorrent(file, write.piece)) return
-        await this.fileHandleCache.withOpenFile(
+        await this.fileHandles.withOpenFile(
           this.handleCacheKeyOf(file),
           true,
           () => this.openToWrite(file),
           write.writeToFile,
         )
       } finally {
-        this.writeBurstTimerByFile.get(file)!.refresh()
+        this.burstTimers.get(file)!.refresh()
       }
     })
   }
 
   /** Waits for the queued writes of the given files, then records their new size and timestamps. */
   async waitForWrites(
-    files: Iterable<number> = [...this.operationQueueByFile.keys(), ...this.writeBurstTimerByFile.keys()],
+    files: Iterable<number> = [...this.operationQueues.keys(), ...this.burstTimers.keys()],
   ): Promise<void> {
     await Promise.all(
       Array.from(files, (file) => this.enqueueFileOperation(file, () => this.endWriteBurst(file))),
@@ -131,11 +131,11 @@ export class FileGuard {
 
   /** True if another program has changed or removed the file. A file that is being written is not checked. */
   async wasChangedExternally(file: number): Promise<boolean> {
-    const stamp = this.lastKnownFileStats[file]!
+    const stamp = this.knownStats[file]!
     if (stamp === null || this.isBeingWritten(file)) return false
     const now = await statRegularFile(this.ledger.pathOf(file))
     return (
-      this.lastKnownFileStats[file] === stamp &&
+      this.knownStats[file] === stamp &&
       !this.isBeingWritten(file) &&
       !this.hasExpectedFileStat(file, now, hasSameSizeAndMtime)
     )
@@ -149,7 +149,7 @@ export class FileGuard {
     limit: number,
   ): Promise<{ readonly checkedFileCount: number; readonly changedPath: string | null }> {
     const from = this.nextFileToScan
-    const to = Math.min(this.lastKnownFileStats.length, from + limit)
+    const to = Math.min(this.knownStats.length, from + limit)
     const checkedFileCount = to - from
     this.nextFileToScan = checkedFileCount < limit ? 0 : to
     if (!(await this.isDownloadDirPresent())) return { checkedFileCount, changedPath: this.ledger.root }
@@ -161,15 +161,15 @@ export class FileGuard {
 
   /** Closes the file's descriptor. The next access opens the file again. */
   closeFileHandle(file: number): Promise<void> {
-    return this.fileHandleCache.evictByKey(this.handleCacheKeyOf(file))
+    return this.fileHandles.evictByKey(this.handleCacheKeyOf(file))
   }
 
   /** Deletes the parts file, which holds the bytes of skipped files that share a piece with wanted ones. */
   async deletePartsFile(): Promise<void> {
     const { partsFileIndex } = this.ledger
-    if (this.lastKnownFileStats[partsFileIndex] === null) return
+    if (this.knownStats[partsFileIndex] === null) return
     await this.waitForWrites([partsFileIndex])
-    this.lastKnownFileStats[partsFileIndex] = null
+    this.knownStats[partsFileIndex] = null
     await this.closeFileHandle(partsFileIndex)
     await deletePartsFile(this.ledger)
   }
@@ -181,7 +181,7 @@ export class FileGuard {
 
   async close(): Promise<void> {
     await this.waitForWrites()
-    for (const file of this.lastKnownFileStats.keys()) await this.closeFileHandle(file)
+    for (const file of this.knownStats.keys()) await this.closeFileHandle(file)
   }
 
   private handleCacheKeyOf(file: number): string {
@@ -210,12 +210,12 @@ export class FileGuard {
   }
 
   private enqueueFileOperation(file: number, work: () => Promise<void>): Promise<void> {
-    const done = (this.operationQueueByFile.get(file) ?? Promise.resolve()).then(work)
+    const done = (this.operationQueues.get(file) ?? Promise.resolve()).then(work)
     const release = (): void => {
-      if (this.operationQueueByFile.get(file) === settled) this.operationQueueByFile.delete(file)
+      if (this.operationQueues.get(file) === settled) this.operationQueues.delete(file)
     }
     const settled = done.then(release, release)
-    this.operationQueueByFile.set(file, settled)
+    this.operationQueues.set(file, settled)
     return done
   }
 
@@ -228,10 +228,10 @@ export class FileGuard {
     now: FileState | null,
     matches: typeof isFileStatUnchanged,
   ): boolean {
-    if (matches(this.lastKnownFileStats[file]!, now)) return true
+    if (matches(this.knownStats[file]!, now)) return true
     if (now === null || this.registry.findOtherWriterOfFile(this.ledger, file, now) === undefined)
       return false
-    this.lastKnownFileStats[file] = now
+    this.knownStats[file] = now
     return true
   }
 
@@ -243,7 +243,7 @@ export class FileGuard {
     const { ledger } = this
     const path = ledger.pathOf(file)
     if (!ledger.hasFinalPaths || ledger.files[file]!.role === 'published') throw new FileChangedError(path)
-    if (this.lastKnownFileStats[file] === null)
+    if (this.knownStats[file] === null)
       await this.registry.runWithLock(path, () => this.createFile(file, write))
     else {
       const record = ledger.files[file]!
@@ -264,18 +264,18 @@ export class FileGuard {
     await ledger.writePendingChanges()
     ledger.filesBeingWritten.add(file)
     const onGap = (): void => {
-      if (!this.operationQueueByFile.has(file))
+      if (!this.operationQueues.has(file))
         void this.enqueueFileOperation(file, () => this.endWriteBurst(file))
     }
-    this.writeBurstTimerByFile.set(file, setTimeout(onGap, WRITE_BURST_MAX_GAP_MS).unref())
+    this.burstTimers.set(file, setTimeout(onGap, WRITE_BURST_MAX_GAP_MS).unref())
     return true
   }
 
   private async endWriteBurst(file: number): Promise<void> {
-    const timer = this.writeBurstTimerByFile.get(file)
+    const timer = this.burstTimers.get(file)
     if (timer === undefined) return
     clearTimeout(timer)
-    this.writeBurstTimerByFile.delete(file)
+    this.burstTimers.delete(file)
     const { ledger } = this
     const now = await statRegularFile(ledger.pathOf(file))
     // Record the file's metadata after our writes, unless another program has replaced the file. The next
@@ -285,7 +285,7 @@ export class FileGuard {
   }
 
   private recordStatAfterWrite(file: number, now: FileState): void {
-    this.lastKnownFileStats[file] = now
+    this.knownStats[file] = now
     this.ledger.statAfterLastWriteByFile.set(file, now)
   }
 
@@ -294,10 +294,7 @@ export class FileGuard {
    * creation time, because two files can have the same creation time.
    */
   private isFileInLedger(file: number, now: FileState): boolean {
-    return (
-      matchesStoredFileId(now, this.ledger.files[file]!.id) &&
-      now.inode === this.lastKnownFileStats[file]?.inode
-    )
+    return matchesStoredFileId(now, this.ledger.files[file]!.id) && now.inode === this.knownStats[file]?.inode
   }
 
   /** Creates a file at its planned path, or with a suffix such as ` (2)` if that path has been taken. */
@@ -313,7 +310,7 @@ export class FileGuard {
     const coWriter = now === null ? undefined : this.registry.findOtherWriterOfFile(ledger, file, now)
     if (coWriter !== undefined) {
       ledger.updateFileRecord(file, { role: coWriter.files[file]!.role, id: now!.inodeAndBirthTime })
-      this.lastKnownFileStats[file] = now
+      this.knownStats[file] = now
       return
     }
     const before = ledger.pathOf(file)
@@ -340,11 +337,8 @@ export class FileGuard {
       open(ledger.pathOf(file), WRITE_FLAGS | constants.O_CREAT | constants.O_EXCL, 0o666)
     await this.closeFileHandle(file)
     try {
-      const stats = await this.fileHandleCache.withOpenFile(
-        this.handleCacheKeyOf(file),
-        true,
-        create,
-        (handle) => handle.stat({ bigint: true }),
+      const stats = await this.fileHandles.withOpenFile(this.handleCacheKeyOf(file), true, create, (handle) =>
+        handle.stat({ bigint: true }),
       )
       const now = fileStateFromStats(stats)
       ledger.updateFileRecord(file, { role: 'created', id: now.inodeAndBirthTime, dirty: true })
@@ -363,17 +357,17 @@ export class FileGuard {
     await pathManager.createDirectories(target)
     const ranges = [{ from: 0, to: Number(source.sizeBytes) }]
     await copyFile(ledger, file, target, { role: 'created', ranges, signal: this.copyAbortController.signal })
-    this.lastKnownFileStats[file] = await statRegularFile(ledger.pathOf(file))
+    this.knownStats[file] = await statRegularFile(ledger.pathOf(file))
     await this.closeFileHandle(file)
     this.onFileNameConflict(before, ledger.pathOf(file))
   }
 
   private async openToRead(file: number): Promise<FileHandle> {
-    const [path, stamp] = [this.ledger.pathOf(file), this.lastKnownFileStats[file]!]
+    const [path, stamp] = [this.ledger.pathOf(file), this.knownStats[file]!]
     // The torrent has not created this file yet. Report it as missing, even if an unrelated file has its
     // path.
     if (stamp === null) throw errnoError('ENOENT', `${path} does not exist yet`)
-    const isOwnChange = (): boolean => this.isBeingWritten(file) || this.lastKnownFileStats[file] !== stamp
+    const isOwnChange = (): boolean => this.isBeingWritten(file) || this.knownStats[file] !== stamp
     return await openIfStatAccepted(
       path,
       constants.O_RDONLY | NONBLOCK,

@@ -3,13 +3,7 @@
 import { constants } from 'node:fs'
 import { access, lstat, mkdir, realpath, rmdir, unlink } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
-import {
-  directoryDeviceAndInode,
-  errnoError,
-  exists,
-  matchesStoredFileId,
-  statRegularFile,
-} from '../fs/file-state.ts'
+import { directoryIdOf, errnoError, exists, matchesStoredFileId, statRegularFile } from '../fs/file-state.ts'
 import { withNumberSuffix } from '../fs/names.ts'
 import { type FileLocation, fullPath, type OwnershipLedger } from './ledger.ts'
 import { firstPathComponent, type LedgerRegistry, parentDirectoriesOf, ReservedPaths } from './registry.ts'
@@ -148,7 +142,7 @@ export class TorrentPathManager {
     if (resolved === null) return false
     const known = this.isAllowedByDirectory.get(resolved)
     if (known !== undefined) return known
-    if ((await directoryDeviceAndInode(resolved)) === null) return false
+    if ((await directoryIdOf(resolved)) === null) return false
     const allowed = (await this.registry.boundary.accessZoneOf(resolved, root)) === 'allowed'
     this.isAllowedByDirectory.set(resolved, allowed)
     return allowed

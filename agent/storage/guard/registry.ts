@@ -5,7 +5,7 @@ import { realpath } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
 import {
-  directoryDeviceAndInode,
+  directoryIdOf,
   type FileState,
   isFileStatUnchanged,
   sameInode,
@@ -79,7 +79,7 @@ export class LedgerRegistry {
   async pathsReservedByOthers(ledger: OwnershipLedger, root: string, top: string): Promise<ReservedPaths> {
     const reservations = new ReservedPaths()
     const wanted = foldCase(top)
-    const rootId = await directoryDeviceAndInode(root)
+    const rootId = await directoryIdOf(root)
     let older = true
     for (const other of [...this.ledgers]) {
       if (other === ledger) older = false
@@ -89,8 +89,7 @@ export class LedgerRegistry {
         haveIdenticalContent(ledger.contents, other.contents)
       )
         continue
-      if (other.root === root || (await directoryDeviceAndInode(other.root)) === rootId)
-        reservations.addFiles(other)
+      if (other.root === root || (await directoryIdOf(other.root)) === rootId) reservations.addFiles(other)
     }
     return reservations
   }
@@ -233,7 +232,7 @@ export async function isSameDirectoryEntry(
   const [first, second] = await Promise.all([a, b].map((path) => realpath(path).catch(() => path)))
   return (
     foldCase(basename(first!)) === foldCase(basename(second!)) &&
-    (await directoryDeviceAndInode(dirname(first!))) === (await directoryDeviceAndInode(dirname(second!)))
+    (await directoryIdOf(dirname(first!))) === (await directoryIdOf(dirname(second!)))
   )
 }
 

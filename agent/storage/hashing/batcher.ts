@@ -29,7 +29,7 @@ export class HashBatcher {
   /** Maximum size of a batch in bytes. A batch of two pieces is always allowed. */
   maxBatchBytes = Number.POSITIVE_INFINITY
   /** Pending batches by piece length. */
-  private readonly pendingBatchByPieceLength = new Map<number, Batch>()
+  private readonly pendingBatches = new Map<number, Batch>()
   private flushTimer: NodeJS.Timeout | null = null
   private isDownloadRateHigh = false
   private rateWindowStartMs = performance.now()
@@ -39,12 +39,12 @@ export class HashBatcher {
   sha1(parts: HashInputChunks): Promise<Uint8Array> {
     return new Promise((resolve) => {
       const lengthBytes = totalBytesOf(parts)
-      const batch = this.pendingBatchByPieceLength.get(lengthBytes) ?? {
+      const batch = this.pendingBatches.get(lengthBytes) ?? {
         pieces: [],
         digestCallbacks: [],
         grewSinceLastTick: false,
       }
-      this.pendingBatchByPieceLength.set(lengthBytes, batch)
+      this.pendingBatches.set(lengthBytes, batch)
       batch.grewSinceLastTick = this.flushTimer !== null
       batch.digestCallbacks.push(resolve)
       const fit = this.trackRateAndCheckIfHigh(lengthBytes)
@@ -70,17 +70,15 @@ export class HashBatcher {
 
   /** Flushes the batches that have not grown since the last tick. All batches share one timer. */
   private readonly flushIdleBatches = (): void => {
-    for (const [lengthBytes, batch] of this.pendingBatchByPieceLength)
+    for (const [lengthBytes, batch] of this.pendingBatches)
       if (batch.grewSinceLastTick) batch.grewSinceLastTick = false
       else void this.hashBatch(lengthBytes, batch)
     this.flushTimer =
-      this.pendingBatchByPieceLength.size === 0
-        ? null
-        : setTimeout(this.flushIdleBatches, WAIT_FOR_NEXT_PIECE_MS)
+      this.pendingBatches.size === 0 ? null : setTimeout(this.flushIdleBatches, WAIT_FOR_NEXT_PIECE_MS)
   }
 
   private async hashBatch(lengthBytes: number, { pieces, digestCallbacks }: Batch): Promise<void> {
-    this.pendingBatchByPieceLength.delete(lengthBytes)
+    this.pendingBatches.delete(lengthBytes)
     // The queue of asynchronous native calls is limited. If it is full, hash synchronously.
     const hashes = await hashManyAsync('sha1', pieces).catch(() => hashMany('sha1', pieces))
     for (const [i, digest] of hashes.entries()) digestCallbacks[i]!(digest)

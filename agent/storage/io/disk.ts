@@ -47,7 +47,7 @@ export type MemoryConsumer = {
 
 export class SharedDiskResources {
   readonly slab: MemorySlab
-  readonly fileHandleCache: FileHandleCache
+  readonly fileHandles: FileHandleCache
   readonly registry: LedgerRegistry
   readonly hashPool = new HashPool()
   readonly hashBatcher = new HashBatcher()
@@ -70,7 +70,7 @@ export class SharedDiskResources {
     this.rehashCompletedFiles = rehashCompletedFiles ?? false
     this.preallocate = preallocate ?? null
     this.slab = new MemorySlab(bufferMemoryBytes ?? DEFAULT_BUFFER_MEMORY_BYTES, false)
-    this.fileHandleCache = new FileHandleCache(maxOpenFiles ?? DEFAULT_MAX_OPEN_FILES)
+    this.fileHandles = new FileHandleCache(maxOpenFiles ?? DEFAULT_MAX_OPEN_FILES)
     this.slab.onMemoryAvailable = () => {
       for (const consumer of this.memoryConsumers) consumer.onMemoryAvailable()
       this.onMemoryAvailable()
@@ -119,6 +119,6 @@ export class SharedDiskResources {
 
   async close(): Promise<void> {
     await this.hashPool.close()
-    await this.fileHandleCache.close()
+    await this.fileHandles.close()
   }
 }

@@ -12,7 +12,7 @@ import type { FileGuard } from '../guard/guard.ts'
 import type { HashInputRange } from '../hashing/job.ts'
 
 export type FileSetResources = {
-  readonly fileHandleCache: FileHandleCache
+  readonly fileHandles: FileHandleCache
   readonly preallocate: Preallocate | null
 }
 
@@ -20,7 +20,7 @@ export class TorrentFileSet {
   readonly layout: FileLayout
   readonly fileGuard: FileGuard
   /** Skipped files that are not created. Their bytes in downloaded pieces go to the separate parts file. */
-  readonly skippedFileIndexes: Set<number>
+  readonly skippedFiles: Set<number>
   /** Files that were written since the caller last cleared this set. */
   readonly recentlyWrittenFiles = new Set<number>()
   private readonly resources: FileSetResources
@@ -39,7 +39,7 @@ export class TorrentFileSet {
     this.layout = layout
     this.resources = resources
     this.fileGuard = guard
-    this.skippedFileIndexes = new Set(skipped)
+    this.skippedFiles = new Set(skipped)
   }
 
   /**
@@ -66,7 +66,7 @@ export class TorrentFileSet {
       piece,
       // If another file has taken a skipped file's path, pick a numbered name instead of throwing. The
       // recheck that the error would trigger ignores skipped files.
-      renameIfPathTaken: this.skippedFileIndexes.has(file),
+      renameIfPathTaken: this.skippedFiles.has(file),
       fileAlreadyHasBytes: async (handle) => {
         const existing = Buffer.allocUnsafe(totalBytesOf(views))
         const { bytesRead } = await handle.read(existing, 0, existing.length, at)
@@ -130,11 +130,11 @@ export class TorrentFileSet {
     lengthBytes: number,
     work: (parts: readonly HashInputRange[]) => Promise<T>,
   ): Promise<T> {
-    const { fileHandleCache } = this.resources
+    const { fileHandles } = this.resources
     const ranges = this.layout.splitRangeByFile(offsetBytes, lengthBytes)
     const bySize = ranges.toSorted((a, b) => b.lengthBytes - a.lengthBytes)
     const sources = new Map<FileRange, Pick<HashInputRange, 'descriptorOrBytes' | 'offsetBytes'>>()
-    for (const range of bySize.splice(fileHandleCache.maxFilesPerReservation)) {
+    for (const range of bySize.splice(fileHandles.maxFilesPerReservation)) {
       const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
       const bytes = new Uint8Array(range.lengthBytes)
       await this.readFile(file, offsetInStorageFile, [bytes])
@@ -149,7 +149,7 @@ export class TorrentFileSet {
         return openFrom(index + 1)
       })
     }
-    return await fileHandleCache.withReservedDescriptors(bySize.length, () => openFrom(0))
+    return await fileHandles.withReservedDescriptors(bySize.length, () => openFrom(0))
   }
 
   /**
@@ -165,12 +165,11 @@ export class TorrentFileSet {
     await this.withWritesPaused(async () => {
       await this.fileGuard.waitForWrites()
       for (const [file, { lengthBytes, padding }] of this.layout.contents.files.entries()) {
-        if (padding || lengthBytes === 0 || skipped.has(file) === this.skippedFileIndexes.has(file)) continue
+        if (padding || lengthBytes === 0 || skipped.has(file) === this.skippedFiles.has(file)) continue
         if (!skipped.has(file)) {
           await this.restoreFromPartsFile(file, keepsPiece)
           restored.push(file)
-        } else if ((this.fileGuard.lastKnownFileStats[file]?.sizeBytes ?? 0n) === 0n)
-          this.skippedFileIndexes.add(file)
+        } else if ((this.fileGuard.knownStats[file]?.sizeBytes ?? 0n) === 0n) this.skippedFiles.add(file)
       }
     })
     return restored
@@ -180,11 +179,7 @@ export class TorrentFileSet {
     const { pieceLengthBytes } = this.layout.contents
     const { first, last } = this.layout.pieceRangeOfFile(file)!
     const { partsFileIndex } = this.fileGuard.ledger
-    for (
-      let piece = first;
-      piece <= last && this.fileGuard.lastKnownFileStats[partsFileIndex] !== null;
-      piece++
-    ) {
+    for (let piece = first; piece <= last && this.fileGuard.knownStats[partsFileIndex] !== null; piece++) {
       if (!keepsPiece(piece)) continue
       const all = this.layout.splitRangeByFile(piece * pieceLengthBytes, this.layout.pieceBytes(piece))
       const range = all.find((one) => one.fileIndex === file)!
@@ -196,7 +191,7 @@ export class TorrentFileSet {
       )
       await this.writeFile(file, range.offsetInFile, [buffer.subarray(0, bytesRead)])
     }
-    this.skippedFileIndexes.delete(file)
+    this.skippedFiles.delete(file)
   }
 
   /** Runs `work` while nothing is written. Reads continue. */
@@ -219,7 +214,7 @@ export class TorrentFileSet {
    * Flushes a file to disk. A file that another program has changed is ignored; the next start rehashes it.
    */
   async fsyncFile(file: number): Promise<void> {
-    if (this.fileGuard.lastKnownFileStats[file] === null) return
+    if (this.fileGuard.knownStats[file] === null) return
     try {
       await this.fileGuard.withFileOpenForReading(file, (handle) => handle.datasync())
     } catch (error) {
@@ -236,7 +231,7 @@ export class TorrentFileSet {
     file: number
     offsetInStorageFile: number
   } {
-    if (!this.skippedFileIndexes.has(fileIndex)) return { file: fileIndex, offsetInStorageFile: offsetInFile }
+    if (!this.skippedFiles.has(fileIndex)) return { file: fileIndex, offsetInStorageFile: offsetInFile }
     return {
       file: this.fileGuard.ledger.partsFileIndex,
       offsetInStorageFile: this.layout.contents.files[fileIndex]!.offsetBytes + offsetInFile,

@@ -15,7 +15,7 @@ export type CompletedFileCheckOptions = Omit<VerifyPiecesOptions, 'pieceIndexes'
   /** True if this process has already hashed the piece. */
   wasHashedByThisProcess(piece: number): boolean
   /** If true, pieces that this process has already hashed are also read from disk and hashed again. */
-  readonly rehashAllPieces: boolean
+  readonly rehashCompletedFiles: boolean
   /** Called for a piece whose data on disk fails its hash check. */
   onHashFailure(piece: number): void
   /** Called if another program has changed or removed the file at `path`. The file stays unverified. */
@@ -26,7 +26,7 @@ export type CompletedFileCheckOptions = Omit<VerifyPiecesOptions, 'pieceIndexes'
 
 export class CompletedFileCheck {
   /** Completely downloaded files that have not been verified on disk yet. */
-  readonly unverifiedCompleteFiles: Set<number>
+  readonly unverifiedFiles: Set<number>
   /** Progress of hashing the completed files from disk, from 0 to 1. */
   progressFraction = 0
   private readonly options: CompletedFileCheckOptions
@@ -38,25 +38,24 @@ export class CompletedFileCheck {
 
   constructor(options: CompletedFileCheckOptions, unverified: ReadonlySet<number>) {
     this.options = options
-    this.unverifiedCompleteFiles = new Set(unverified)
-    if (this.unverifiedCompleteFiles.size > 0) this.startCheckIfIdle()
+    this.unverifiedFiles = new Set(unverified)
+    if (this.unverifiedFiles.size > 0) this.startCheckIfIdle()
   }
 
   /** Records a newly written piece, and schedules the check of any file that it completes. */
   onPieceWritten(piece: number): void {
     const missing = this.missingPieceCountsByFile()
     for (const file of this.options.fileSet.layout.filesOverlappingPiece(piece))
-      if (--missing[file]! === 0 && !this.options.fileSet.skippedFileIndexes.has(file)) {
-        this.unverifiedCompleteFiles.add(file)
+      if (--missing[file]! === 0 && !this.options.fileSet.skippedFiles.has(file)) {
+        this.unverifiedFiles.add(file)
         this.startCheckIfIdle()
       }
   }
 
   /** Schedules the check of files that are no longer skipped, if they are already complete. */
   onFilesUnskipped(files: readonly number[]): void {
-    for (const file of files)
-      if (this.missingPieceCountsByFile()[file] === 0) this.unverifiedCompleteFiles.add(file)
-    if (this.unverifiedCompleteFiles.size > 0) this.startCheckIfIdle()
+    for (const file of files) if (this.missingPieceCountsByFile()[file] === 0) this.unverifiedFiles.add(file)
+    if (this.unverifiedFiles.size > 0) this.startCheckIfIdle()
   }
 
   /** Records that a previously verified piece is missing again. */
@@ -64,7 +63,7 @@ export class CompletedFileCheck {
     const missing = this.missingPieceCountsByFile()
     for (const file of this.options.fileSet.layout.filesOverlappingPiece(piece)) {
       missing[file]!++
-      this.unverifiedCompleteFiles.delete(file)
+      this.unverifiedFiles.delete(file)
       this.filesBeingVerified.delete(file)
     }
   }
@@ -97,10 +96,10 @@ export class CompletedFileCheck {
 
   private async checkFiles(): Promise<void> {
     const { signal, fileSet, onHashFailure } = this.options
-    while (this.unverifiedCompleteFiles.size > 0) {
+    while (this.unverifiedFiles.size > 0) {
       // Yield first, so that small files completed by the same piece are checked together.
       await turn()
-      this.filesBeingVerified = new Set(this.unverifiedCompleteFiles)
+      this.filesBeingVerified = new Set(this.unverifiedFiles)
       const completeFiles = [...this.filesBeingVerified].sort((a, b) => a - b)
       let changed = await this.firstChangedFile(completeFiles, (file) => this.syncAndCheckFileLength(file))
       const failedPieces = changed === null ? await this.findCorruptPieces(completeFiles) : []
@@ -112,7 +111,7 @@ export class CompletedFileCheck {
         continue
       }
       for (const piece of failedPieces) onHashFailure(piece)
-      for (const file of this.filesBeingVerified) this.unverifiedCompleteFiles.delete(file)
+      for (const file of this.filesBeingVerified) this.unverifiedFiles.delete(file)
     }
   }
 
@@ -121,7 +120,7 @@ export class CompletedFileCheck {
     const { fileSet } = this.options
     // Another torrent that downloads into the same files may have overwritten blocks of a piece before its
     // hash check. In that case, hash every piece again.
-    const all = this.options.rehashAllPieces || fileSet.fileGuard.ledger.ledgersSharingFiles.size > 0
+    const all = this.options.rehashCompletedFiles || fileSet.fileGuard.ledger.ledgersSharingFiles.size > 0
     const pieces = new Set<number>()
     for (const file of completeFiles) {
       const { first, last } = fileSet.layout.pieceRangeOfFile(file)!
@@ -169,7 +168,7 @@ export class CompletedFileCheck {
     } catch {
       return false
     }
-    return fileGuard.lastKnownFileStats[file]?.sizeBytes === BigInt(lengthBytes)
+    return fileGuard.knownStats[file]?.sizeBytes === BigInt(lengthBytes)
   }
 }
 

@@ -7,8 +7,8 @@ import type { FileLayout } from '../fs/layout.ts'
 import type { ResumeData } from './resume.ts'
 
 export type ResumeCheckResult = {
-  readonly trustedPiecesBitfield: Uint8Array
-  readonly blockBitfieldByPartialPiece: Map<number, Uint8Array>
+  readonly trustedPieces: Uint8Array
+  readonly partial: Map<number, Uint8Array>
   /** Pieces that must be hashed, in ascending order. */
   readonly piecesToHash: readonly number[]
 }
@@ -23,8 +23,8 @@ export function compareResumeDataWithFiles(
   stamps: readonly (FileStatSnapshot | null)[],
 ): ResumeCheckResult {
   const { files, piecesCount } = layout.contents
-  const storageIndexOf = (file: number): number => (saved?.skippedFileIndexes.has(file) ? files.length : file)
-  const trustedPiecesBitfield =
+  const storageIndexOf = (file: number): number => (saved?.skippedFiles.has(file) ? files.length : file)
+  const trustedPieces =
     saved === null ? new Uint8Array(Math.ceil(piecesCount / 8)) : Uint8Array.from(saved.have)
   const toHash: number[] = []
   let last = -1
@@ -37,21 +37,21 @@ export function compareResumeDataWithFiles(
     )
       continue
     for (let piece = Math.max(pieces.first, last + 1); piece <= pieces.last; piece++) {
-      trustedPiecesBitfield[piece >> 3]! &= ~(0x80 >> (piece & 7))
+      trustedPieces[piece >> 3]! &= ~(0x80 >> (piece & 7))
       if (layout.filesOverlappingPiece(piece).every((file) => stamps[storageIndexOf(file)] !== null))
         toHash.push(piece)
     }
     last = Math.max(last, pieces.last)
   }
-  const blockBitfieldByPartialPiece = new Map(saved?.partial)
-  for (const piece of blockBitfieldByPartialPiece.keys())
+  const partial = new Map(saved?.partial)
+  for (const piece of partial.keys())
     if (layout.filesOverlappingPiece(piece).some((file) => stamps[storageIndexOf(file)] === null))
-      blockBitfieldByPartialPiece.delete(piece)
+      partial.delete(piece)
   // Padding-only pieces are all zeros and need no download, but their hashes must still be checked.
-  const missingPadding = layout.paddingOnlyPieces().filter((piece) => !hasBit(trustedPiecesBitfield, piece))
+  const missingPadding = layout.paddingOnlyPieces().filter((piece) => !hasBit(trustedPieces, piece))
   return {
-    trustedPiecesBitfield,
-    blockBitfieldByPartialPiece,
+    trustedPieces,
+    partial,
     piecesToHash: [...toHash, ...missingPadding].sort((a, b) => a - b),
   }
 }

@@ -12,8 +12,8 @@ const SAMPLE_RESUME_DATA: ResumeData = {
   have: Uint8Array.of(0xff, 0, 0b0010_0000),
   partial: new Map([[9, Uint8Array.of(0b1010_0000)]]),
   fileStats: [sampleFileStat, null, { ...sampleFileStat, inode: 1n, hardLinkCount: 1n }, null],
-  skippedFileIndexes: new Set([1]),
-  unverifiedCompleteFiles: new Set([0]),
+  skippedFiles: new Set([1]),
+  unverifiedFiles: new Set([0]),
   extra: { any: ['json', 1] },
 }
 
@@ -50,7 +50,7 @@ test('never throws on corrupt data with a valid checksum, and accepts only data 
     if (read === null) continue
     accepted++
     assert.equal(read.have.length, SAMPLE_RESUME_DATA.have.length)
-    for (const file of [...read.skippedFileIndexes, ...read.unverifiedCompleteFiles]) assert.ok(file < 3)
+    for (const file of [...read.skippedFiles, ...read.unverifiedFiles]) assert.ok(file < 3)
   }
   assert.ok(accepted > 100)
 })

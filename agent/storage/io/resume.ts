@@ -23,9 +23,9 @@ export type ResumeData = {
    */
   readonly fileStats: readonly (FileStatSnapshot | null)[]
   /** Skipped files. Their bytes in pieces shared with wanted files are stored in the parts file. */
-  readonly skippedFileIndexes: ReadonlySet<number>
+  readonly skippedFiles: ReadonlySet<number>
   /** Completely downloaded files that have not been verified on disk yet. */
-  readonly unverifiedCompleteFiles: ReadonlySet<number>
+  readonly unverifiedFiles: ReadonlySet<number>
   /** Arbitrary JSON that the store's owner saves with the resume data. */
   readonly extra: unknown
 }
@@ -52,8 +52,8 @@ export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Ar
     links: Uint8Array.from(state.fileStats, (stat) =>
       Math.min(MAX_STORED_HARD_LINK_COUNT, Number(stat?.hardLinkCount ?? 1)),
     ),
-    skipped: [...state.skippedFileIndexes],
-    unverified: [...state.unverifiedCompleteFiles],
+    skipped: [...state.skippedFiles],
+    unverified: [...state.unverifiedFiles],
     extra: JSON.stringify(state.extra ?? null),
   })
   const bytes = Buffer.alloc(HEADER_BYTES + body.length)
@@ -84,22 +84,17 @@ function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencod
     return null
   const filesCount = contents.files.length
   const partial = decodePartialPieces(contents, state.get('partial'))
-  const skippedFileIndexes = decodeIndexSet(state.get('skipped') ?? state.get('aside'), filesCount)
-  const unverifiedCompleteFiles = decodeIndexSet(state.get('unverified') ?? state.get('unproven'), filesCount)
+  const skippedFiles = decodeIndexSet(state.get('skipped') ?? state.get('aside'), filesCount)
+  const unverifiedFiles = decodeIndexSet(state.get('unverified') ?? state.get('unproven'), filesCount)
   const extra = tryParseJson(state.get('extra'))
-  if (
-    partial === null ||
-    skippedFileIndexes === null ||
-    unverifiedCompleteFiles === null ||
-    extra === undefined
-  )
+  if (partial === null || skippedFiles === null || unverifiedFiles === null || extra === undefined)
     return null
   return {
     have: Uint8Array.from(have),
     partial,
     fileStats: decodeFileStats(stats, state.get('links')),
-    skippedFileIndexes,
-    unverifiedCompleteFiles,
+    skippedFiles,
+    unverifiedFiles,
     extra,
   }
 }

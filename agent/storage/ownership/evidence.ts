@@ -120,7 +120,7 @@ export class FailedPieceAnalyzer {
   private hasNewSizeOrMtime(file: number): boolean {
     const { fileSet, resumeData, fileStats } = this.hashCheckResults
     return (
-      !fileSet.skippedFileIndexes.has(file) &&
+      !fileSet.skippedFiles.has(file) &&
       !hasSameSizeAndMtime(resumeData?.fileStats[file] ?? null, fileStats[file]!)
     )
   }
@@ -173,7 +173,7 @@ export class FailedPieceAnalyzer {
     lengthBytes,
   }: FileRange): Promise<RangeDataDensity> {
     const { fileSet, fileStats } = this.hashCheckResults
-    const size = fileSet.skippedFileIndexes.has(fileIndex) ? 0 : Number(fileStats[fileIndex]?.sizeBytes ?? 0)
+    const size = fileSet.skippedFiles.has(fileIndex) ? 0 : Number(fileStats[fileIndex]?.sizeBytes ?? 0)
     const end = Math.min(size, offsetInFile + lengthBytes)
     let [data, gaps] = [false, end < offsetInFile + lengthBytes]
     for (let at = offsetInFile; at < end && !(data && gaps); ) {

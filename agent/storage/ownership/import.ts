@@ -93,8 +93,8 @@ export async function inspectImportedFiles(
     have,
     fileStats,
     partial: new Map(),
-    skippedFileIndexes: new Set(),
-    unverifiedCompleteFiles: new Set(),
+    skippedFiles: new Set(),
+    unverifiedFiles: new Set(),
     extra: null,
   }
   const existingFileCount = states.filter((state) => state !== null).length

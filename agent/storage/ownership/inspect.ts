@@ -3,7 +3,7 @@
 
 import { bitfieldByteLength, hasBit, setBit } from '../../torrent/state/bitfield.ts'
 import {
-  directoryDeviceAndInode,
+  directoryIdOf,
   earliestFileTimestampNs,
   type FileState,
   isFileStatUnchanged,
@@ -64,14 +64,14 @@ export type FileOwnershipVerdict = OwnershipDecision | 'missing' | 'absent'
 export type FileInspectionResult = {
   /** The metadata of each file, or null if it does not exist. The parts file comes last. */
   readonly fileStats: readonly (FileState | null)[]
-  readonly ownershipVerdictByFile: readonly FileOwnershipVerdict[]
+  readonly verdicts: readonly FileOwnershipVerdict[]
   /** Files that overlap at least one verified piece. */
   readonly filesWithVerifiedPieces: ReadonlySet<number>
   /** The verified pieces, high bit first. */
   readonly have: Uint8Array
   /** The pieces that this inspection hashed and found correct. */
-  readonly newlyVerifiedBitfield: Uint8Array
-  readonly blockBitfieldByPartialPiece: Map<number, Uint8Array>
+  readonly newlyVerified: Uint8Array
+  readonly partial: Map<number, Uint8Array>
 }
 
 /**
@@ -84,20 +84,20 @@ export async function inspectTorrentFiles(
   const { layout, ledger, disk, resumeData } = data
   const { files } = layout.contents
   const isUnused = (file: number): boolean =>
-    files[file]?.padding === true || resumeData?.skippedFileIndexes.has(file) === true
+    files[file]?.padding === true || resumeData?.skippedFiles.has(file) === true
   const fileStats = await statRegularFiles(
     ledger.files.map((_, file) => (isUnused(file) ? null : ledger.pathOf(file))),
   )
   const parts = fileStats[ledger.partsFileIndex]!
   if (parts !== null && !ownsPartsFile(data, parts)) fileStats[ledger.partsFileIndex] = null
-  const rootId = (await directoryDeviceAndInode(ledger.root)) ?? ''
+  const rootId = (await directoryIdOf(ledger.root)) ?? ''
   const guard = new FileGuard(ledger, disk, rootId, fileStats)
-  const folder = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFileIndexes)
+  const folder = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFiles)
   try {
     const {
       have,
-      newlyVerifiedBitfield,
-      blockBitfieldByPartialPiece,
+      newlyVerified,
+      partial,
       failed: actualHashByFailedPiece,
     } = await hashChangedPieces(data, folder, fileStats, options)
     const knowsExpectedHash = data.verifier.knowsExpectedHash
@@ -114,7 +114,7 @@ export async function inspectTorrentFiles(
     const filesWithVerifiedPieces = new Set(
       facts.keys().filter((file) => facts.get(file)!.evidence.hasVerifiedPiece),
     )
-    const ownershipVerdictByFile = fileStats.map((now, file): FileOwnershipVerdict => {
+    const verdicts = fileStats.map((now, file): FileOwnershipVerdict => {
       if (now === null) return !isUnused(file) && fileHadVerifiedData(data, file) ? 'missing' : 'absent'
       if (file === ledger.partsFileIndex) return 'created'
       const known = facts.get(file)!
@@ -124,11 +124,11 @@ export async function inspectTorrentFiles(
     })
     return {
       fileStats,
-      ownershipVerdictByFile,
+      verdicts,
       filesWithVerifiedPieces,
       have,
-      newlyVerifiedBitfield,
-      blockBitfieldByPartialPiece,
+      newlyVerified,
+      partial,
     }
   } finally {
     await folder.close()
@@ -138,9 +138,9 @@ export async function inspectTorrentFiles(
 /** Stores each file's new ownership role in the ledger. A file with conflicting data gets the role `none`. */
 export async function recordOwnershipInLedger(
   { ledger, disk, resumeData }: TorrentFilesContext,
-  { fileStats, ownershipVerdictByFile }: FileInspectionResult,
+  { fileStats, verdicts }: FileInspectionResult,
 ): Promise<void> {
-  for (const [file, verdict] of ownershipVerdictByFile.entries()) {
+  for (const [file, verdict] of verdicts.entries()) {
     if (verdict === 'conflict')
       ledger.updateFileRecord(file, { role: 'none', id: undefined, dirty: undefined })
     else if (verdict !== 'missing' && verdict !== 'absent' && verdict !== 'changed') {
@@ -206,25 +206,21 @@ async function hashChangedPieces(
   states: readonly (FileState | null)[],
   { rehashAllFiles, hashingStartedAtMs = null, needsOwnershipDecision }: InspectOptions,
 ): Promise<
-  Pick<FileInspectionResult, 'have' | 'newlyVerifiedBitfield' | 'blockBitfieldByPartialPiece'> & {
+  Pick<FileInspectionResult, 'have' | 'newlyVerified' | 'partial'> & {
     readonly failed: Map<number, string>
   }
 > {
   const trusted =
     rehashAllFiles && resumeData !== null ? { ...resumeData, fileStats: states.map(() => null) } : resumeData
-  const { trustedPiecesBitfield, blockBitfieldByPartialPiece, piecesToHash } = compareResumeDataWithFiles(
-    layout,
-    trusted,
-    states,
-  )
-  const newlyVerifiedBitfield = new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
+  const { trustedPieces, partial, piecesToHash } = compareResumeDataWithFiles(layout, trusted, states)
+  const newlyVerified = new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
   const failed = new Map<number, string>()
   if (
     hashingStartedAtMs !== null &&
     states.every((now) => now === null || now.ctimeNs < earliestFileTimestampNs(hashingStartedAtMs))
   ) {
-    for (const piece of piecesToHash) setBit(trustedPiecesBitfield, piece)
-    return { have: trustedPiecesBitfield, newlyVerifiedBitfield, blockBitfieldByPartialPiece, failed }
+    for (const piece of piecesToHash) setBit(trustedPieces, piece)
+    return { have: trustedPieces, newlyVerified, partial, failed }
   }
   const pieceIndexes =
     needsOwnershipDecision === undefined
@@ -233,9 +229,9 @@ async function hashChangedPieces(
   let count = 0
   const onHash = (piece: number, hash: Uint8Array | null): void => {
     if (verifier.matchesExpectedHash(piece, hash)) {
-      setBit(trustedPiecesBitfield, piece)
-      setBit(newlyVerifiedBitfield, piece)
-      blockBitfieldByPartialPiece.delete(piece)
+      setBit(trustedPieces, piece)
+      setBit(newlyVerified, piece)
+      partial.delete(piece)
     } else if (hash !== null) failed.set(piece, hash.toBase64())
     progress(++count, pieceIndexes.length)
   }
@@ -248,7 +244,7 @@ async function hashChangedPieces(
     onHashed: onHash,
   })
   signal.throwIfAborted()
-  return { have: trustedPiecesBitfield, newlyVerifiedBitfield, blockBitfieldByPartialPiece, failed }
+  return { have: trustedPieces, newlyVerified, partial, failed }
 }
 
 /** Collects the metadata and hash check results that determine who owns each existing file of the torrent. */

@@ -8,7 +8,7 @@ import { dirname, join, sep } from 'node:path'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { fsyncDirectory } from '../fs/atomic-write.ts'
 import {
-  directoryDeviceAndInode,
+  directoryIdOf,
   errnoError,
   exists,
   type FileState,
@@ -164,9 +164,7 @@ async function relocateFiles(
   const inspection = await inspectTorrentFiles(data)
   const steps = (await planFileMoves(data, inspection, root, targets)).map(
     (step): FileMoveStep =>
-      keepsPreexistingFiles &&
-      step.action === 'move' &&
-      inspection.ownershipVerdictByFile[step.file] === 'adopted'
+      keepsPreexistingFiles && step.action === 'move' && inspection.verdicts[step.file] === 'adopted'
         ? { ...step, action: 'duplicate', reason: 'adopted' }
         : step,
   )
@@ -178,7 +176,7 @@ async function relocateFiles(
   await recordOwnershipInLedger(data, inspection)
   const saved = await dropConflictsFromResumeData(data, inspection)
   const fileStats = [...(saved?.fileStats ?? [])]
-  const unverifiedCompleteFiles = new Set(saved?.unverifiedCompleteFiles)
+  const unverifiedFiles = new Set(saved?.unverifiedFiles)
   const mover = new FileMover(data, inspection, steps)
   try {
     for (const step of steps) {
@@ -190,7 +188,7 @@ async function relocateFiles(
         action !== 'detach' && isFileStatUnchanged(known ?? null, await statRegularFile(ledger.pathOf(file)))
       const copied = await mover.performStepReportIfCopied(step)
       if (isTrusted) fileStats[file] = await statRegularFile(ledger.pathOf(file))
-      if (copied && isFileComplete(data, inspection, file)) unverifiedCompleteFiles.add(file)
+      if (copied && isFileComplete(data, inspection, file)) unverifiedFiles.add(file)
     }
     await mover.syncAndRemoveEmptyDirs()
   } finally {
@@ -200,7 +198,7 @@ async function relocateFiles(
       await data.saveResumeData({
         ...withVerifiedPieces(saved, inspection),
         fileStats,
-        unverifiedCompleteFiles,
+        unverifiedFiles,
       })
   }
   return mover.filesLeftAtSource
@@ -249,8 +247,8 @@ async function planFileMoves(
     // Stat the target under its path lock, in case another torrent is creating a file there right now.
     const existing = await disk.registry.runWithLock(to, () => statRegularFile(to))
     if (source === null) {
-      const isLost = inspection.ownershipVerdictByFile[file] === 'missing' && existing === null
-      if (isLost && (await directoryDeviceAndInode(record.root)) === null)
+      const isLost = inspection.verdicts[file] === 'missing' && existing === null
+      if (isLost && (await directoryIdOf(record.root)) === null)
         throw errnoError(
           'ENOENT',
           `cannot move ${from}: its directory is missing, and ${to} does not exist. Connect the disk first`,
@@ -260,10 +258,7 @@ async function planFileMoves(
     const isAlias = existing !== null && sameInode(source, existing)
     if (isAlias && source.isSymlink === existing.isSymlink && (await isSameDirectoryEntry(from, to, source)))
       return 'retarget'
-    if (
-      !isConfirmedTorrentData(data, inspection, file) &&
-      inspection.ownershipVerdictByFile[file] !== 'changed'
-    )
+    if (!isConfirmedTorrentData(data, inspection, file) && inspection.verdicts[file] !== 'changed')
       return 'detach'
     if (isAlias || (existing?.sizeBytes === source.sizeBytes && (await filesHaveSameBytes(from, to, signal))))
       return 'reuse'
@@ -328,10 +323,7 @@ async function canDeleteDuplicateSource(
   step: FileMoveStep,
 ): Promise<boolean> {
   const { file, target } = step
-  if (
-    inspection.ownershipVerdictByFile[file] !== 'created' ||
-    (await reasonToKeepSource(data, paths, step)) !== null
-  )
+  if (inspection.verdicts[file] !== 'created' || (await reasonToKeepSource(data, paths, step)) !== null)
     return false
   const existing = await statRegularFile(fullPath(target))
   if (existing === null || (await paths.pathContainsSymlink(target))) return false

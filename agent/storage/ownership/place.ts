@@ -6,7 +6,7 @@ import { join, sep } from 'node:path'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import {
-  directoryDeviceAndInode,
+  directoryIdOf,
   errnoError,
   exists,
   type FileState,
@@ -58,7 +58,7 @@ export async function checkFilesAndResolvePaths(
   if (!ledger.hasFinalPaths) ledger.setDownloadDir(root)
   if (!options.published && (!ledger.hasFinalPaths || options.rehashAllFiles))
     await data.disk.registry.boundary.createDownloadDir(root)
-  const rootId = await directoryDeviceAndInode(root)
+  const rootId = await directoryIdOf(root)
   if (rootId === null) throw missingDirectoryError(root)
   await recoverInterruptedTransfers(ledger)
   const inspection = ledger.hasFinalPaths
@@ -66,13 +66,13 @@ export async function checkFilesAndResolvePaths(
     : await chooseNonConflictingPaths(data, root, options)
   // Fail if the download directory was unmounted or replaced during the check, which makes its results
   // invalid.
-  if ((await directoryDeviceAndInode(root)) !== rootId) throw missingDirectoryError(root)
+  if ((await directoryIdOf(root)) !== rootId) throw missingDirectoryError(root)
   await recordOwnershipInLedger(data, inspection)
   throwIfFilesMissingOrChanged(data, inspection, options)
   await dropConflictsFromResumeData(data, inspection)
   const fileStats = [...inspection.fileStats]
   const paths = new TorrentPathManager(ledger, data.disk.registry)
-  for (const [file, verdict] of inspection.ownershipVerdictByFile.entries()) {
+  for (const [file, verdict] of inspection.verdicts.entries()) {
     if (verdict === 'conflict') {
       data.signal.throwIfAborted()
       const before = ledger.pathOf(file)
@@ -157,16 +157,16 @@ async function markTakenPathsAsConflicts(
   const reserved = await disk.registry.pathsReservedByOthers(ledger, root, firstPathComponent(files[0]!.path))
   const paths = new TorrentPathManager(ledger, disk.registry)
   const topExists = await exists(join(root, firstPathComponent(files[0]!.path)))
-  const ownershipVerdictByFile = [...inspection.ownershipVerdictByFile]
+  const verdicts = [...inspection.verdicts]
   for (const [file, { padding }] of layout.contents.files.entries()) {
-    if (padding || ownershipVerdictByFile[file] !== 'absent') continue
+    if (padding || verdicts[file] !== 'absent') continue
     const record = files[file]!
     const isBlocked =
       topExists &&
       ((await exists(ledger.pathOf(file))) || (await paths.firstUnusableDirectory(record)) !== null)
-    if (isBlocked || reserved.collidesWithNewFile(record.path)) ownershipVerdictByFile[file] = 'conflict'
+    if (isBlocked || reserved.collidesWithNewFile(record.path)) verdicts[file] = 'conflict'
   }
-  return { ...inspection, ownershipVerdictByFile }
+  return { ...inspection, verdicts }
 }
 
 /**
@@ -175,10 +175,10 @@ async function markTakenPathsAsConflicts(
  */
 function pathsHoldUnrelatedFiles(
   { layout, verifier }: TorrentFilesContext,
-  { ownershipVerdictByFile, filesWithVerifiedPieces }: FileInspectionResult,
+  { verdicts, filesWithVerifiedPieces }: FileInspectionResult,
 ): boolean {
   if (filesWithVerifiedPieces.size > 0) return false
-  return ownershipVerdictByFile.some((verdict, file) => {
+  return verdicts.some((verdict, file) => {
     const pieces = verdict === 'adopted' ? layout.pieceRangeOfFile(file) : null
     return verdict === 'conflict' || (pieces !== null && verifier.knowsExpectedHash(pieces.first))
   })
@@ -193,12 +193,12 @@ const missingDirectoryError = (root: string): DataUnavailableError =>
 /** Throws `DataUnavailableError` if files are missing or published files have changed. */
 function throwIfFilesMissingOrChanged(
   { ledger, resumeData }: TorrentFilesContext,
-  { ownershipVerdictByFile, fileStats }: FileInspectionResult,
+  { verdicts, fileStats }: FileInspectionResult,
   options: PrepareFilesOptions,
 ): void {
   const { published, rehashAllFiles, isFileWanted } = options
   const filesWithVerdict = (wanted: string): number[] =>
-    [...ownershipVerdictByFile.keys()].filter((file) => ownershipVerdictByFile[file] === wanted)
+    [...verdicts.keys()].filter((file) => verdicts[file] === wanted)
   const describe = (files: readonly number[]): string =>
     ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
   const unavailable = (message: string, files: readonly number[]): DataUnavailableError => {
@@ -243,23 +243,23 @@ function throwIfFilesMissingOrChanged(
  */
 export async function dropConflictsFromResumeData(
   { layout, resumeData, saveResumeData }: TorrentFilesContext,
-  { ownershipVerdictByFile, have, blockBitfieldByPartialPiece }: FileInspectionResult,
+  { verdicts, have, partial }: FileInspectionResult,
 ): Promise<TorrentFilesContext['resumeData']> {
-  if (resumeData === null || !ownershipVerdictByFile.includes('conflict')) return resumeData
+  if (resumeData === null || !verdicts.includes('conflict')) return resumeData
   const state = {
     ...resumeData,
     have: Uint8Array.from(resumeData.have),
     partial: new Map(resumeData.partial),
     fileStats: [...resumeData.fileStats],
   }
-  for (const [file, verdict] of ownershipVerdictByFile.entries()) {
+  for (const [file, verdict] of verdicts.entries()) {
     if (verdict !== 'conflict') continue
     state.fileStats[file] = null
     const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
     for (let piece = first; piece <= last; piece++) {
       if (!hasBit(have, piece)) state.have[piece >> 3]! &= ~(0x80 >> (piece & 7))
       state.partial.delete(piece)
-      blockBitfieldByPartialPiece.delete(piece)
+      partial.delete(piece)
     }
   }
   await saveResumeData(state)

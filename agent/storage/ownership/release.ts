@@ -14,10 +14,10 @@ export type { KeptFile }
  */
 export function isConfirmedTorrentData(
   { layout }: TorrentFilesContext,
-  { ownershipVerdictByFile, filesWithVerifiedPieces }: FileInspectionResult,
+  { verdicts, filesWithVerifiedPieces }: FileInspectionResult,
   file: number,
 ): boolean {
-  const verdict = ownershipVerdictByFile[file]!
+  const verdict = verdicts[file]!
   if (verdict === 'adopted')
     return filesWithVerifiedPieces.has(file) || layout.contents.files[file]!.lengthBytes === 0
   return verdict === 'published' || isWritableRole(verdict)

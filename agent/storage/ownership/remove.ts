@@ -2,7 +2,7 @@
 
 import { unlink } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { directoryDeviceAndInode, isFileStatUnchanged, statRegularFile } from '../fs/file-state.ts'
+import { directoryIdOf, isFileStatUnchanged, statRegularFile } from '../fs/file-state.ts'
 import type { FileLocation, OwnershipLedger } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
 import { recoverInterruptedTransfers } from '../guard/transfer.ts'
@@ -59,13 +59,12 @@ export async function deleteFiles(
   for (const [file, state] of inspection.fileStats.entries()) {
     if (state === null || file === ledger.partsFileIndex) continue
     const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
-    const created = inspection.ownershipVerdictByFile[file] === 'created'
+    const created = inspection.verdicts[file] === 'created'
     // Delete a preexisting file only if all of its pieces pass their hash check. Even a failing piece that
     // spans two files may be due to the user's own bytes.
     const holdsTorrentData =
       isConfirmedTorrentData(data, inspection, file) &&
-      (inspection.ownershipVerdictByFile[file] !== 'adopted' ||
-        data.layout.hasAllPiecesOfFile(file, inspection.have))
+      (inspection.verdicts[file] !== 'adopted' || data.layout.hasAllPiecesOfFile(file, inspection.have))
     const isDeletable = created || (options.includePreexistingFiles && mayDelete(file) && holdsTorrentData)
     // Deleting a symbolic link takes nothing from the torrents that use its target directly.
     const others = users.get(file)?.filter((user) => !state.isSymlink || user.symlink) ?? []
@@ -99,6 +98,6 @@ export async function deleteFiles(
 async function missingDownloadDirs({ files }: OwnershipLedger): Promise<KeptFile[]> {
   const unreachable: KeptFile[] = []
   for (const path of new Set(files.filter(({ role }) => role !== 'none').map(({ root }) => root)))
-    if ((await directoryDeviceAndInode(path)) === null) unreachable.push({ path, reason: 'unreachable' })
+    if ((await directoryIdOf(path)) === null) unreachable.push({ path, reason: 'unreachable' })
   return unreachable
 }

@@ -68,7 +68,7 @@ export class CandidatePeerList {
   private readonly bannedAddresses = new Set<string>()
   /** Number of known ports per address. */
   private readonly portCountByAddress = new Map<string, number>()
-  private readonly pexStatsByReportingPeer = new Map<PeerNumber, PexStats>()
+  private readonly pexStats = new Map<PeerNumber, PexStats>()
   /** Number of connection attempts in progress. */
   dialingCount = 0
 
@@ -121,7 +121,7 @@ export class CandidatePeerList {
       ...none,
     })
     this.portCountByAddress.set(address, 1 + (this.portCountByAddress.get(address) ?? 0))
-    const pexStats = this.pexStatsByReportingPeer.get(reportedByPexPeer)
+    const pexStats = this.pexStats.get(reportedByPexPeer)
     if (pexStats !== undefined) pexStats.storedCount++
     return true
   }
@@ -152,8 +152,7 @@ export class CandidatePeerList {
       this.portCountByAddress.set(entry.address, 1 + (this.portCountByAddress.get(entry.address) ?? 0))
       this.dialingCount += Number(entry.isDialing)
     }
-    for (const [pexSource, pexStats] of from.pexStatsByReportingPeer)
-      this.pexStatsByReportingPeer.set(pexSource, pexStats)
+    for (const [pexSource, pexStats] of from.pexStats) this.pexStats.set(pexSource, pexStats)
     for (const address of from.bannedAddresses) this.bannedAddresses.add(address)
   }
 
@@ -162,12 +161,9 @@ export class CandidatePeerList {
   }
 
   private trustsPexFrom(pexSource: PeerNumber): boolean {
-    let pexStats = this.pexStatsByReportingPeer.get(pexSource)
+    let pexStats = this.pexStats.get(pexSource)
     if (pexStats === undefined)
-      this.pexStatsByReportingPeer.set(
-        pexSource,
-        (pexStats = { storedCount: 0, unreachableCount: 0, connectedCount: 0 }),
-      )
+      this.pexStats.set(pexSource, (pexStats = { storedCount: 0, unreachableCount: 0, connectedCount: 0 }))
     return (
       pexStats.storedCount < MAX_PEX_ENTRIES_PER_PEER &&
       (pexStats.connectedCount > 0 || pexStats.unreachableCount < MAX_UNREACHABLE_PEX_ENTRIES)
@@ -179,7 +175,7 @@ export class CandidatePeerList {
     const ports = this.portCountByAddress.get(entry.address)! - 1
     if (ports === 0) this.portCountByAddress.delete(entry.address)
     else this.portCountByAddress.set(entry.address, ports)
-    const pexStats = this.pexStatsByReportingPeer.get(entry.reportedByPexPeer)
+    const pexStats = this.pexStats.get(entry.reportedByPexPeer)
     if (pexStats !== undefined) pexStats.storedCount--
   }
 
@@ -237,7 +233,7 @@ export class CandidatePeerList {
     entry.consecutiveFailures++
     entry.nextDialAtMs =
       nowMs + Math.min(FIRST_REDIAL_DELAY_MS * 2 ** (entry.consecutiveFailures - 1), MAX_REDIAL_DELAY_MS)
-    const pexStats = this.pexStatsByReportingPeer.get(entry.reportedByPexPeer)
+    const pexStats = this.pexStats.get(entry.reportedByPexPeer)
     if (
       pexStats !== undefined &&
       entry.consecutiveFailures === 1 &&
@@ -271,13 +267,13 @@ export class CandidatePeerList {
     this.clearDialingState(entry)
     entry.connectedPeerNumber = peer
     entry.consecutiveFailures = 0
-    const pexStats = this.pexStatsByReportingPeer.get(entry.reportedByPexPeer)
+    const pexStats = this.pexStats.get(entry.reportedByPexPeer)
     if (pexStats !== undefined) pexStats.connectedCount++
   }
 
   /** Forgets the PEX statistics of a disconnected peer. */
   forgetPexStats(pexSource: PeerNumber): void {
-    this.pexStatsByReportingPeer.delete(pexSource)
+    this.pexStats.delete(pexSource)
   }
 
   /**
