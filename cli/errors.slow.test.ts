@@ -14,7 +14,7 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const PROGRAM_PATHS: Readonly<Record<string, string>> = {
   skep: 'skep.ts',
-  'npm run bench -- rivals': 'load/bench/rivals/main.ts',
+  'npm run bench -- tracker': 'load/bench/tracker/main.ts',
   'npm run bench -- cluster': 'load/bench/cluster/main.ts',
 }
 const MAX_HELP_COLUMNS = 100
@@ -105,7 +105,7 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     ['skep bench udp foo', 64, /foo has no port; use .*host:port/],
     ['skep bench udp 192.0.2.1:6969', 64, /is not this machine.*--i-own-this-tracker/],
     ['skep completion tcsh', 64, /no completion for the shell tcsh; expected one of bash, zsh, fish/],
-    ['npm run bench -- rivals --rows=nonsense', 64, /available: hot.*; see npm run bench -- rivals --help/],
+    ['npm run bench -- tracker nonsense', 64, /available: udp.*; see npm run bench -- tracker --help/],
     [
       'npm run bench -- cluster --nonsense',
       64,
@@ -130,7 +130,7 @@ test('help fits in 100 columns and is shown when there are no arguments', async 
     ...['skep ctl', 'skep ctl status --help', 'skep ctl announce-list --help', 'skep bench'],
     ...['skep bench udp --help', 'skep operator --help', 'skep completion --help'],
     ...[
-      'npm run bench -- rivals --help',
+      'npm run bench -- tracker --help',
       'npm run bench -- cluster --help',
       'skep agent help',
       'skep help agent add',

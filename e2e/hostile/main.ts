@@ -5,7 +5,7 @@
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { integerArgumentParser } from '@skep/cli/command.ts'
-import { findClients, SKEP } from '@skep/load/bench/agent/clients.ts'
+import { skepClient } from '@skep/load/bench/agent/clients.ts'
 import { makeContent } from '@skep/load/bench/agent/content.ts'
 import { BENCH_ADDRESS, makeNetwork } from '@skep/load/bench/agent/network.ts'
 import { openTracker } from '@skep/load/bench/agent/tracker.ts'
@@ -75,9 +75,7 @@ const TABLE_HEADER = [
 
 async function run(suite: Suite, { only, quick, size }: Options): Promise<void> {
   makeNetwork()
-  const { clients, skipReasons } = await findClients([SKEP])
-  const ours = clients[0]
-  if (ours === undefined) throw new Error(skipReasons.join(', '))
+  const ours = skepClient({ name: 'skep' })
   const folder = suite.folder
   const trials: Trial[] = []
   const tracker = await openTracker(BENCH_ADDRESS)

@@ -1,5 +1,4 @@
 // Measures one period of UDP load: throughput, latency, invalid responses and the server's resource use.
-// rounds.ts compares the results of different servers.
 
 import { cpuByThread, cpuMicroseconds, readCpuJoules, residentBytes } from '../stats/process-cost.ts'
 import type { Counts, Generator } from './generator.ts'

@@ -5,22 +5,12 @@ import assert from 'node:assert/strict'
 import { isIPv4 } from 'node:net'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { fitBytesPerPeer } from '../bench/growth/linear-fit.ts'
 import { LatencyHistogram } from '../stats/latency.ts'
 import { median, quantile } from '../stats/statistics.ts'
 import { formatTable, formatWithSuffix } from '../stats/table.ts'
 import { benchUdp } from './command.ts'
 import { InFlight, KIND_REFRESH } from './in-flight.ts'
 import { defaultSources, isLocal, readTarget } from './target.ts'
-
-test('the linear fit recovers the fixed and per-peer cost, and finds the outlier', () => {
-  const sizes = [1e4, 1e5, 1e6, 1e7].map((peers) => ({ peers, bytes: 5e6 + 25 * peers }))
-  const straight = fitBytesPerPeer(sizes)
-  assert.deepEqual([straight.fixedBytes, straight.bytesPerPeer].map(Math.round), [5e6, 25])
-  assert.ok(Math.abs(straight.largestDeviation.relativeError) < 1e-9)
-  sizes[3]!.bytes *= 1.5
-  assert.equal(fitBytesPerPeer(sizes).largestDeviation.peers, 1e7)
-})
 
 test('an in-flight request matches only its own transaction ID and socket, and only once', () => {
   fc.assert(
@@ -107,4 +97,15 @@ test('formats tables and numbers, and computes medians and quantiles', () => {
   assert.equal(median([4, 1, 2, 3]), 2.5)
   assert.equal(quantile([1, 2, 3, 4], 0.25), 2)
   assert.deepEqual([999, 1500, 253_000, 1_500_000].map(formatWithSuffix), ['999', '1.5k', '253k', '1.5M'])
+})
+
+test('merging latency histograms preserves the quantiles and the total', () => {
+  const [all, one, two] = [new LatencyHistogram(), new LatencyHistogram(), new LatencyHistogram()]
+  for (let i = 1; i <= 100; i++) {
+    all.add(i)
+    ;(i % 3 === 0 ? one : two).add(i)
+  }
+  one.merge(two)
+  for (const q of [0.1, 0.5, 0.99, 1]) assert.equal(one.quantile(q), all.quantile(q))
+  assert.equal(one.total, 100)
 })

@@ -1,19 +1,12 @@
 // The BitTorrent clients in the agent benchmark, each configured for its best performance over plain TCP with
-// a tracker. A client that is unavailable is reported with the reason.
+// a tracker.
 
 import { join } from 'node:path'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
-import {
-  buildAnacrolix,
-  buildRqbit,
-  installLibtorrent,
-  webTorrentPackages,
-} from '@skep/testing/tools/packages.ts'
-import { isSkepCheckout, nodeExecutableForCheckout } from '../common/checkout.ts'
-
-export const SKEP = 'skep'
-export const LIBTORRENT = 'libtorrent'
+import { Libtorrent, TCP_ONLY } from '@skep/testing/harness/libtorrent.ts'
+import { hasProgram, toFlags } from '@skep/testing/harness/processes.ts'
+import { type SkepOptions, skepCommand } from '@skep/testing/harness/skep.ts'
+import { buildAnacrolix, buildRqbit, webTorrentPackages } from '@skep/testing/tools/packages.ts'
 
 export type ClientSetup = {
   readonly address: string
@@ -29,7 +22,6 @@ export type ClientSetup = {
 
 export type BenchClient = {
   readonly name: string
-  readonly environment?: NodeJS.ProcessEnv
   buildCommandLine(setup: ClientSetup): readonly string[]
   /** Log text that signals completion, for clients that do not announce it to the tracker. */
   readonly completionLogText?: string
@@ -37,22 +29,27 @@ export type BenchClient = {
   finishSetup?(setup: ClientSetup): Promise<void>
 }
 
-const siblingPath = (name: string): string => join(import.meta.dirname, name)
+type Driver = Omit<BenchClient, 'name'>
+
+/** libtorrent's `enc_policy::pe_disabled`. */
+const ENCRYPTION_DISABLED = 2
 /** Offset of an agent's control port from its peer port. */
 export const CONTROL_PORT_OFFSET = 10_000
 
-/**
- * Returns the agent of the Skep checkout at `root`. It runs on the Node.js version from that checkout's lock
- * file.
- */
-const skepClientAt = (name: string, root: string): BenchClient => ({
+export const skepClient = ({ name, tree }: { readonly name: string } & SkepOptions): BenchClient => ({
   name,
-  buildCommandLine: ({ address, port, stateDir, contentDir }) => [
-    ...[nodeExecutableForCheckout(root), join(root, 'skep.ts'), 'agent', '--name', `bench-${port}`],
-    ...['--data-dir', join(stateDir, 'data'), '--download-dir', contentDir, '--listen-port', String(port)],
-    ...['--control-host', address, '--control-port', String(port + CONTROL_PORT_OFFSET)],
-    ...['--dht', 'off', '--lsd', 'off'],
-  ],
+  buildCommandLine({ address, port, stateDir, contentDir }) {
+    const flags = toFlags({
+      'data-dir': join(stateDir, 'data'),
+      'download-dir': contentDir,
+      'listen-port': port,
+      'control-host': address,
+      'control-port': port + CONTROL_PORT_OFFSET,
+      dht: 'off',
+      lsd: 'off',
+    })
+    return skepCommand(['agent', ...flags], { tree })
+  },
   async finishSetup({ address, port, stateDir, torrentSources }) {
     const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
     for (const torrent of torrentSources) await remote.addSource(torrent)
@@ -60,52 +57,40 @@ const skepClientAt = (name: string, root: string): BenchClient => ({
   },
 })
 
-async function findOtherCheckout(root: string): Promise<BenchClient> {
-  if (!isSkepCheckout(root))
-    throw new Error(`${root} is not a Skep checkout with installed packages; run npm ci there`)
-  return skepClientAt(`${SKEP}-beside`, root)
-}
-
-async function findLibtorrent(): Promise<BenchClient> {
-  const packages = await installLibtorrent()
+async function findLibtorrent(): Promise<Driver> {
+  await Libtorrent.install()
   return {
-    name: LIBTORRENT,
-    environment: { ...process.env, PYTHONPATH: packages },
-    buildCommandLine: ({ contentDir, address, port, isSeeder, torrentSources }) => [
-      ...[
-        'python3',
-        siblingPath('libtorrent-peer.py'),
-        contentDir,
-        `${address}:${port}`,
-        isSeeder ? 'seed' : 'leech',
-      ],
-      ...torrentSources,
-    ],
+    buildCommandLine: ({ contentDir, address, port, isSeeder, torrentSources }) =>
+      Libtorrent.command({
+        folder: contentDir,
+        listen: `${address}:${port}`,
+        sources: torrentSources,
+        flags: isSeeder ? ['seed_mode'] : [],
+        settings: {
+          ...TCP_ONLY,
+          outgoing_interfaces: address,
+          out_enc_policy: ENCRYPTION_DISABLED,
+          in_enc_policy: ENCRYPTION_DISABLED,
+          allow_multiple_connections_per_ip: true,
+          alert_mask: 1,
+        },
+      }),
   }
 }
 
-async function findWebTorrent(): Promise<BenchClient> {
+async function findWebTorrent(): Promise<Driver> {
   const packages = await webTorrentPackages()
   return {
-    name: 'webtorrent',
-    environment: { ...process.env, WEBTORRENT: packages },
     buildCommandLine: ({ contentDir, port, isSeeder, torrentSources }) => [
-      ...[
-        process.execPath,
-        siblingPath('webtorrent-peer.ts'),
-        contentDir,
-        String(port),
-        isSeeder ? 'seed' : 'leech',
-      ],
-      ...torrentSources,
+      ...['env', `WEBTORRENT=${packages}`, process.execPath, join(import.meta.dirname, 'webtorrent-peer.ts')],
+      ...[contentDir, String(port), isSeeder ? 'seed' : 'leech', ...torrentSources],
     ],
   }
 }
 
-async function findAria2(): Promise<BenchClient> {
+async function findAria2(): Promise<Driver> {
   if (!hasProgram('aria2c')) throw new Error('aria2c is not installed (Debian: apt-get install aria2)')
   return {
-    name: 'aria2',
     buildCommandLine: ({ contentDir, address, port, isSeeder, torrentSources }) => [
       ...['aria2c', '--no-conf', '--enable-dht=false', '--enable-dht6=false', '--bt-enable-lpd=false'],
       ...['--enable-peer-exchange=false', '--disable-ipv6', '--file-allocation=none', '--seed-ratio=0.0'],
@@ -118,11 +103,10 @@ async function findAria2(): Promise<BenchClient> {
   }
 }
 
-async function findAnacrolix(): Promise<BenchClient> {
+async function findAnacrolix(): Promise<Driver> {
   if (!hasProgram('go')) throw new Error('Go is needed to build it, but is not installed')
   const program = await buildAnacrolix()
   return {
-    name: 'anacrolix',
     completionLogText: 'downloaded ALL the torrents',
     // This client stores files in its working directory.
     buildCommandLine: ({ contentDir, address, port, torrentSources }) => [
@@ -135,11 +119,10 @@ async function findAnacrolix(): Promise<BenchClient> {
   }
 }
 
-async function findRqbit(): Promise<BenchClient> {
+async function findRqbit(): Promise<Driver> {
   if (!hasProgram('cargo')) throw new Error('Cargo is needed to build it, but is not installed')
   const program = await buildRqbit()
   return {
-    name: 'rqbit',
     completionLogText: 'torrent finished downloading',
     buildCommandLine: ({ contentDir, address, port, torrentSources }) => [
       ...[program, '--disable-dht', '--disable-lsd', '--disable-upnp-port-forward', '--ipv4-only'],
@@ -149,34 +132,13 @@ async function findRqbit(): Promise<BenchClient> {
   }
 }
 
-const CLIENT_FINDERS: readonly [string, () => Promise<BenchClient>][] = [
-  [SKEP, async () => skepClientAt(SKEP, join(import.meta.dirname, '../../..'))],
-  [LIBTORRENT, findLibtorrent],
-  ['aria2', findAria2],
-  ['webtorrent', findWebTorrent],
-  ['anacrolix', findAnacrolix],
-  ['rqbit', findRqbit],
+export const LIBTORRENT = { name: 'libtorrent', install: findLibtorrent }
+
+/** `install` caches what it builds, and rejects with the reason if the client is unavailable. */
+export const RIVALS = [
+  LIBTORRENT,
+  { name: 'aria2', install: findAria2 },
+  { name: 'webtorrent', install: findWebTorrent },
+  { name: 'anacrolix', install: findAnacrolix },
+  { name: 'rqbit', install: findRqbit },
 ]
-
-export const CLIENT_NAMES = CLIENT_FINDERS.map(([name]) => name)
-
-/**
- * Returns the available clients, and the reasons why the others are missing. `beside` is another Skep
- * checkout to compare with.
- */
-export async function findClients(
-  only?: readonly string[],
-  beside?: string,
-): Promise<{ clients: BenchClient[]; skipReasons: string[] }> {
-  const clients: BenchClient[] = []
-  const skipReasons: string[] = []
-  const finders: typeof CLIENT_FINDERS =
-    beside === undefined ? CLIENT_FINDERS : [...CLIENT_FINDERS, [SKEP, () => findOtherCheckout(beside)]]
-  for (const [name, find] of finders)
-    if (only?.includes(name) ?? true)
-      await find().then(
-        (client) => void clients.push(client),
-        (error: Error) => void skipReasons.push(`${name}: ${error.message}`),
-      )
-  return { clients, skipReasons }
-}

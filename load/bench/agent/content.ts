@@ -1,7 +1,7 @@
 // Quickly generates large random files and their single-file torrents (BEP 3) for benchmarks.
 
 import { createHash, hash as hashOnce, randomFillSync } from 'node:crypto'
-import { closeSync, openSync, rmSync, statfsSync, writeFileSync, writeSync } from 'node:fs'
+import { closeSync, openSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
@@ -44,19 +44,4 @@ export function makeContent(
   writeFileSync(torrentFilePath, encode({ announce, 'creation date': 1, info }))
   const infoHash = new Uint8Array(createHash('sha1').update(encode(info)).digest())
   return { fileName, fileBytes, pieceBytes, pieceHashes: hashes, infoHash, torrentFilePath, contentDir }
-}
-
-/**
- * Pre-faults memory by writing a file in the tmpfs `folder`. A virtual machine pays for the first access to
- * each page, which would halve the speed of the first client measured.
- */
-export function touchMemory(folder: string, bytes: number): void {
-  const path = join(folder, 'touched')
-  const file = openSync(path, 'w')
-  const { bavail, bsize } = statfsSync(folder)
-  const buffer = Buffer.alloc(1 << 20, 1)
-  for (let left = Math.min(bytes, (bavail * bsize) / 2); left > 0; left -= buffer.length)
-    writeSync(file, buffer)
-  closeSync(file)
-  rmSync(path)
 }

@@ -6,9 +6,10 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Program } from '@skep/testing/harness/processes.ts'
+import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { withTimeout } from '@skep/testing/harness/wait.ts'
 import { anonymousBytes, processCpuSeconds } from '../../stats/process-cost.ts'
-import { startServer } from '../common/pin.ts'
+import { waitUntilIdle } from '../idle.ts'
 import type { BenchClient, ClientSetup } from './clients.ts'
 import type { Content } from './content.ts'
 import { PageReserve } from './page-reserve.ts'
@@ -18,10 +19,7 @@ import type { BenchTracker } from './tracker.ts'
 const PAYLOAD_BYTES = 128 * 1024
 const POLL_MS = 5
 const MEMORY_POLL_MS = 100
-/** The processes count as idle after this many consecutive polls below a tenth of a core each. */
-const IDLE_POLLS = 2
 const IDLE_POLL_MS = 150
-const MAX_IDLE_POLLS = 40
 const SEEDER_TIMEOUT_MS = 120_000
 const DOWNLOAD_TIMEOUT_MS = 120_000
 
@@ -129,7 +127,10 @@ export async function measureTransfer(
     const ends = await Promise.all(
       leechers.map((leecher) => waitForCompletion(leecher, 'finish', DOWNLOAD_TIMEOUT_MS, context, hash)),
     ).finally(() => clearInterval(watching))
-    await waitUntilIdle(clients)
+    await waitUntilIdle(
+      clients.map(({ clientProcess }) => clientProcess.pid),
+      IDLE_POLL_MS,
+    )
     const spent = (some: readonly RunningClient[]): number =>
       some.reduce((sum, client) => sum + processCpuSeconds(client.clientProcess.pid) - cpu.get(client)!, 0)
     const gigabytes = (content.fileBytes * shape.leechers) / 1e9
@@ -177,10 +178,10 @@ export async function startClient(
   const setup = { address, port, stateDir, contentDir: own, isSeeder, torrentSources }
   context.tracker.setAddress(port, address)
   const log = join(context.folder, `${client.name}-${port}.log`)
-  const clientProcess = startServer(client.buildCommandLine(setup), {
+  const clientProcess = startProgram(client.buildCommandLine(setup), {
     log,
     cwd: stateDir,
-    env: client.environment,
+    detached: false,
   })
   await client.finishSetup?.(setup)
   const { completionLogText } = client
@@ -226,9 +227,10 @@ export async function startSimulatedPeers(
   }
   const log = join(stateDir, 'log')
   const program = join(import.meta.dirname, '../../../testing/harness/peers/main.ts')
-  const clientProcess = startServer([process.execPath, program, JSON.stringify(config)], {
+  const clientProcess = startProgram([process.execPath, program, JSON.stringify(config)], {
     log,
     cwd: stateDir,
+    detached: false,
   })
   await clientProcess.waitForLog(/^ready/m, 60_000)
   context.tracker.addStaticPeers(Buffer.from(content.infoHash).toString('hex'), peers)
@@ -246,26 +248,14 @@ async function waitForCompletion(
   context: TransferContext,
   hash: string,
 ): Promise<number> {
-  const cancel = new AbortController()
-  const timeout = sleep(milliseconds, undefined, { signal: cancel.signal }).catch(() => {})
-  const at = await Promise.race([
-    completionLoggedAt ?? context.tracker.waitForCompletion(setup.port, hash),
-    clientProcess.exited,
-    timeout.then(() => `did not ${what} in ${milliseconds / 1000} s`),
-  ])
-  cancel.abort()
+  const completed = completionLoggedAt ?? context.tracker.waitForCompletion(setup.port, hash)
+  const at = await withTimeout(
+    `waiting for the client to ${what}`,
+    milliseconds,
+    Promise.race([completed, clientProcess.exited]),
+  )
   if (typeof at === 'string') throw new Error(at)
   return at
-}
-
-async function waitUntilIdle(clients: readonly RunningClient[]): Promise<void> {
-  const spent = (): number =>
-    clients.reduce((sum, { clientProcess }) => sum + processCpuSeconds(clientProcess.pid), 0)
-  for (let polls = 0, idle = 0; polls < MAX_IDLE_POLLS && idle < IDLE_POLLS; polls++) {
-    const before = spent()
-    await sleep(IDLE_POLL_MS)
-    idle = spent() - before < (clients.length * IDLE_POLL_MS) / 10_000 ? idle + 1 : 0
-  }
 }
 
 function verifyDownloadedContent(content: Content, folder: string): void {

@@ -1,147 +1,114 @@
 // Entry point of `npm run bench -- footprint`. Measures the fixed cost of the tracker, the agent and their
-// commands: CPU time to start, idle CPU and anonymous memory. The servers of all rounds and checkouts run at
-// the same time, so a run takes about three minutes.
+// commands. The servers of all rounds and checkouts idle at the same time, which keeps a run short.
 
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
-import { setTimeout } from 'node:timers/promises'
-import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
-import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
-import { cpuMicroseconds } from '../../stats/process-cost.ts'
-import { median } from '../../stats/statistics.ts'
-import { formatFixed, formatTable } from '../../stats/table.ts'
-import { describeMachine, formatCommandLine, saveResult } from '../common/results.ts'
-import {
-  anonymousMegabytes,
-  type Checkout,
-  openCheckout,
-  runCommand,
-  type Server,
-  startServer,
-} from './processes.ts'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { runProgram, startProgram, toFlags } from '@skep/testing/harness/processes.ts'
+import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
+import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
+import { anonymousBytes, processCpuSeconds } from '../../stats/process-cost.ts'
+import { measureCpuPercent } from '../idle.ts'
+import type { Sample } from '../report.ts'
+import { type Bench, type Checkout, runBenchmarks } from '../runner.ts'
 
-const ROOT = join(import.meta.dirname, '../../..')
-/** Time from readiness until memory is read, and then the duration of the idle CPU measurement. */
-const IDLE_MS = 30_000
-const LOAD_FLAGS = ['--peers=100000', '--torrents=10000', '--rate=3000', '--seconds=60', '--timeout=10']
+/** The flags that keep a server's traffic on loopback. The table has its default size. */
+const FLAGS = {
+  tracker: [...LOCAL_FLAGS.filter((flag) => !flag.startsWith('--memory')), '--flood-threshold=0'],
+  agent: [
+    '--control-port=0',
+    '--listen-host=127.0.0.1',
+    '--listen-port=0',
+    '--dht=off',
+    '--lsd=off',
+    '--port-mapping=off',
+  ],
+}
+type Kind = keyof typeof FLAGS
 
-/** Each row's title, its decimal places, and the goal as a ratio to commit 97ffdb3. */
-const ROWS = {
-  trackerMemory: ['empty tracker, anonymous RSS after 30 s (MB)', 0, 0.35],
-  trackerStartup: ['tracker, CPU until ready (s)', 2, 0.35],
-  trackerIdle: ['idle tracker, CPU (%)', 2, 0.25],
-  trackerCommand: ['skep ctl status, CPU (s)', 2, 0.3],
-  agentCommand: ['skep agent list, CPU (s)', 2, 0.4],
-  agentMemory: ['empty agent, anonymous RSS after 30 s (MB)', 0, 0.6],
-  agentStartup: ['agent, CPU until ready (s)', 2, 0.5],
-  loadedMemory: ['tracker with 100,000 peers after 60 s of load, anonymous RSS (MB)', 0, 0.45],
-} as const
+/** Returns the CPU seconds of the children of a process that have ended. */
+function childCpuSeconds(pid: number): number {
+  const fields = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ').at(-1)!.split(' ')
+  return (Number(fields[13]) + Number(fields[14])) / 100
+}
 
-type Row = keyof typeof ROWS
-type Subject = { readonly checkout: Checkout; readonly samples: Partial<Record<Row, number[]>> }
-type Instance = { readonly subject: Subject; readonly kind: 'tracker' | 'agent'; readonly server: Server }
-type Options = { rounds: number; beside?: string; plain?: boolean; save?: boolean }
+/** Readiness is read from the log, because a request would make the server load more code. */
+async function startServer(bench: Bench, kind: Kind, checkout: Checkout) {
+  const cwd = bench.newFolder(kind)
+  const dataDir = `--data-dir=${cwd}/data`
+  const program = startProgram(skepCommand([kind, dataDir, ...FLAGS[kind]], checkout), {
+    log: join(cwd, 'log'),
+    cwd,
+    detached: false,
+  })
+  bench.defer(program.stop)
+  const [line] = await program.waitForLog(/^.*"msg":"(serving|ready)".*\n/m, 120_000)
+  const { control, udp } = JSON.parse(line)
+  const args = kind === 'tracker' ? ['ctl', 'status', `--control-port=${control}`] : ['agent', 'list']
+  return { ...program, udp, runCommand: () => runSkep([...args, dataDir], checkout) }
+}
 
-const command = newCommand(
-  'npm run bench -- footprint',
-  'Measure the startup time, idle CPU and memory of the tracker and the agent. Linux only.',
-)
-  .option('--beside <folder>', 'Another checkout to compare with. The goals are ratios to commit 97ffdb3.')
-  .option('--rounds <n>', 'Number of samples per row.', integerArgumentParser(1), 3)
-  .option('--plain', 'Leave NODE_COMPILE_CACHE unset, as `node skep.ts` does. `bin/skep` sets it.')
-  .option('--save', 'Save the table and raw data in load/results.')
-
-const KINDS = ['tracker', 'agent'] as const
-const print = (line: string): void => void process.stderr.write(`${line}\n`)
-const record = ({ samples }: Subject, row: Row, value: number): void => void (samples[row] ??= []).push(value)
-
-async function warmCaches({ checkout }: Subject, folder: string): Promise<void> {
-  for (const kind of KINDS) {
-    const server = await startServer(kind, checkout, folder)
-    await runCommand(checkout, server.statusArgs)
-    await server.program.stop()
+async function measure(bench: Bench, kind: Kind): Promise<void> {
+  // `bin/skep` sets this variable. A first start fills the cache.
+  process.env.NODE_COMPILE_CACHE = join(bench.suite.folder, 'compile-cache')
+  for (const checkout of bench.checkouts) {
+    const server = await startServer(bench, kind, checkout)
+    await server.runCommand()
+    await server.stop()
   }
-}
-
-async function measureIdle({ subject, kind, server }: Instance): Promise<void> {
-  await setTimeout(IDLE_MS)
-  record(subject, `${kind}Memory`, anonymousMegabytes(server))
+  const idleSeconds = bench.parameter('seconds', 30, 1)
+  const servers = []
+  for (let round = 0; round < bench.rounds; round++)
+    for (const checkout of bench.checkouts) {
+      const server = await startServer(bench, kind, checkout)
+      const record = (sample: Sample): void => bench.report.add(kind, checkout.name, sample, round)
+      record({ 'CPU until ready, s': processCpuSeconds(server.pid) + childCpuSeconds(server.pid) })
+      const idle = sleep(idleSeconds * 1000).then(async () =>
+        record({
+          'anonymous RSS when empty, MB': anonymousBytes(server.pid) / 1e6,
+          'idle CPU, %': await measureCpuPercent([server.pid], idleSeconds * 1000),
+        }),
+      )
+      servers.push({ ...server, record, idle })
+    }
+  await Promise.all(servers.map(({ idle }) => idle))
+  for (const { runCommand, record } of servers) {
+    const before = childCpuSeconds(process.pid)
+    await runCommand()
+    record({ 'CPU of the command, s': childCpuSeconds(process.pid) - before })
+  }
   if (kind === 'agent') return
-  const before = cpuMicroseconds([server.program.pid])
-  await setTimeout(IDLE_MS)
-  record(subject, 'trackerIdle', (100 * (cpuMicroseconds([server.program.pid]) - before)) / (IDLE_MS * 1000))
-}
-
-async function measure(subjects: readonly Subject[], rounds: number, folder: string): Promise<void> {
-  print('warming the caches')
-  for (const subject of subjects) await warmCaches(subject, folder)
-  print('measuring startup and idle cost')
-  const instances: Instance[] = []
-  const idleMeasurements: Promise<void>[] = []
-  for (const kind of KINDS)
-    for (let round = 0; round < rounds; round++)
-      for (const subject of subjects) {
-        const server = await startServer(kind, subject.checkout, folder)
-        record(subject, `${kind}Startup`, server.startupCpuSeconds)
-        instances.push({ subject, kind, server })
-        idleMeasurements.push(measureIdle({ subject, kind, server }))
-      }
-  await Promise.all(idleMeasurements)
-  print('measuring commands')
-  for (const { subject, kind, server } of instances)
-    record(subject, `${kind}Command`, await runCommand(subject.checkout, server.statusArgs))
-  print('measuring memory under load')
-  const generator = subjects[0]!.checkout
+  const load = toFlags({
+    peers: bench.parameter('peers', 100_000, 1000),
+    torrents: 10_000,
+    rate: 3000,
+    seconds: 2 * idleSeconds,
+    timeout: 10,
+  })
   await Promise.all(
-    instances.map(async ({ subject, kind, server }) => {
-      if (kind === 'tracker') {
-        await runCommand(generator, ['bench', 'udp', String(server.udpPort), ...LOAD_FLAGS])
-        record(subject, 'loadedMemory', anonymousMegabytes(server))
-      }
-      await server.program.stop()
+    servers.map(async ({ udp, pid, record }) => {
+      const { code, err } = await runProgram(skepCommand(['bench', 'udp', String(udp), ...load]), {
+        timeoutMs: 3_600_000,
+      })
+      if (code !== 0) throw new Error(`skep bench udp ended with ${code}: ${err}`)
+      record({ 'anonymous RSS after load, MB': anonymousBytes(pid) / 1e6 })
     }),
   )
 }
 
-function formatReport(subjects: readonly Subject[]): string {
-  const compares = subjects.length > 1
-  const rows = Object.entries(ROWS).map(([row, [title, digits, goal]]) => {
-    const samples = subjects.map((subject) => subject.samples[row as Row]!)
-    const cells = samples.map((values) => {
-      const [low, high] = [Math.min(...values), Math.max(...values)].map((n) => formatFixed(n, digits))
-      return `${formatFixed(median(values), digits)} (${low}-${high})`
-    })
-    if (!compares) return [title, ...cells]
-    const ratio = median(samples[0]!) / median(samples[1]!)
-    return [title, ...cells, formatFixed(ratio), formatFixed(goal), ratio <= goal ? 'met' : 'MISSED']
-  })
-  return formatTable(
-    ['median (range)', 'this checkout', ...(compares ? ['other', 'ratio', 'goal', ''] : [])],
-    rows,
-  )
-}
-
-async function main(args: string[]): Promise<number> {
-  const exitCode = parseArgsOrExitCode(command, args)
-  if (exitCode !== null) return exitCode
-  const { rounds, beside, plain, save } = command.opts<Options>()
-  const folder = mkdtempSync(join(tmpdir(), 'skep-bench-'))
-  // This runs after the harness has killed any servers that are left.
-  process.on('exit', () => rmSync(folder, { recursive: true, force: true, maxRetries: 3 }))
-  const subjects = [ROOT, ...(beside === undefined ? [] : [resolve(beside)])].map((root) => ({
-    checkout: openCheckout(root, plain === true ? null : join(folder, 'compile-cache')),
-    samples: {},
-  }))
-  await measure(subjects, rounds, folder)
-  const reportText = formatReport(subjects)
-  console.log(`${describeMachine()}\n\n${reportText}`)
-  if (save === true) {
-    const rawData = subjects.map(({ samples }) => samples)
-    const result = { title: 'Footprint', commandLine: formatCommandLine('footprint'), reportText, rawData }
-    print(`saved in ${saveResult(plain === true ? 'footprint-plain' : 'footprint', result)}`)
-  }
-  return 0
-}
-
-process.exit(await main(process.argv.slice(2)))
+await runBenchmarks('footprint', {
+  description: 'Measure startup time, idle CPU and memory.',
+  scenarios: [
+    {
+      name: 'tracker',
+      description: 'A tracker, empty and with 100,000 peers, and skep ctl status',
+      run: (bench) => measure(bench, 'tracker'),
+    },
+    {
+      name: 'agent',
+      description: 'An empty agent, and skep agent list',
+      run: (bench) => measure(bench, 'agent'),
+    },
+  ],
+  parameters: ['peers', 'seconds'],
+})

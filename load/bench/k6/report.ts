@@ -3,7 +3,7 @@
 
 import type { Report } from '../../bridge/statistics.ts'
 import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
-import { escapeXml, linePlot } from '../common/plot.ts'
+import { escapeXml, linePlot } from './plot.ts'
 
 /** A metric from `k6 run --summary-export`: its values by name, and which thresholds failed. */
 type Metric = Readonly<Record<string, number | Record<string, boolean>>>

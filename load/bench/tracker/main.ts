@@ -1,0 +1,16 @@
+// Entry point of `npm run bench -- tracker`.
+
+import { runBenchmarks } from '../runner.ts'
+import { FLOOD_SCENARIOS } from './flood/scenarios.ts'
+import { FORGED_PASSKEYS } from './forged-passkeys.ts'
+import { HTTP_SCENARIOS } from './http.ts'
+import { PASSKEY_THROUGHPUT } from './passkeys.ts'
+import { RIVAL_NAMES } from './servers.ts'
+import { UDP_SCENARIOS } from './udp.ts'
+
+await runBenchmarks('tracker', {
+  description: 'Measure one replica beside other trackers, each on one core.',
+  scenarios: [...UDP_SCENARIOS, PASSKEY_THROUGHPUT, FORGED_PASSKEYS, ...HTTP_SCENARIOS, ...FLOOD_SCENARIOS],
+  parameters: ['peers', 'torrents', 'rate', 'seconds'],
+  rivals: RIVAL_NAMES,
+})
