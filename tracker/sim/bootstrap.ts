@@ -5,6 +5,7 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import type { LogStore } from '../replica/log/log.ts'
 import { Bootstrap } from '../replica/membership/bootstrap/flow.ts'
 import type { BootstrapRecord } from '../swarm/entries/entry.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
 import type { TableLimits } from '../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
 import type { NodeEnvironment } from './host.ts'
@@ -34,7 +35,6 @@ export const randomBootstrapRecord = (random: Random, expires: boolean): Bootstr
   }
   return {
     clusterId: Buffer.from(random.bytes(16)).toString('hex'),
-    hashSeed: random.nextUint32() | 0,
     idKey: [random.nextUint32() | 0, random.nextUint32() | 0],
     limits: SIMULATED_TABLE_LIMITS,
     settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on', passkeys: 'optional', ...(expires ? short : {}) },
@@ -44,21 +44,9 @@ export const randomBootstrapRecord = (random: Random, expires: boolean): Bootstr
       random.nextUint32() | 0,
       random.nextUint32() | 0,
     ],
-    level: 1,
+    clusterVersion: MAX_CLUSTER_VERSION,
   }
 }
-
-/** Returns the bootstrap record for a cluster at version `clusterVersion`. */
-export const bootstrapRecordForVersion = (
-  { hashKey, ...record }: BootstrapRecord,
-  clusterId: string,
-  clusterVersion: number,
-): BootstrapRecord => ({
-  ...record,
-  clusterId,
-  level: clusterVersion,
-  ...(clusterVersion < 2 ? {} : { hashKey: hashKey! }),
-})
 
 /** Creates the production bootstrap flow for a simulated node. */
 export const createBootstrapFlowForNode = (

@@ -4,7 +4,6 @@
 
 import type { MemberClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { WEBSOCKET_MIN_VERSION } from '../swarm/peers/socket-owners.ts'
 import { writeWebChangeRecord } from '../swarm/queries/web-announce.ts'
 import {
   COMPLETED_EVENT_FLAG,
@@ -13,7 +12,6 @@ import {
   KIND_REMOVE_PEER,
   SEEDER_FLAG,
 } from '../swarm/table/change.ts'
-import type { Store } from '../swarm/table/store.ts'
 import { allocateFrontEndRings } from '../threads/producer.ts'
 import { ChangeRing, WORDS_PER_CHANGE_RECORD } from '../threads/ring.ts'
 import type { SharedReplicaState } from '../threads/state.ts'
@@ -30,7 +28,6 @@ export class SimulatedBrowserPeers {
   private readonly random: Random
   private readonly dependencies: {
     readonly clock: MemberClock
-    readonly store: Store
     readonly sharedServingState: SharedReplicaState
   }
   private readonly onChangesSubmitted: () => void
@@ -50,9 +47,8 @@ export class SimulatedBrowserPeers {
 
   private submitRandomPeerChanges(): void {
     const { changeRing, random } = this
-    const { clock, store, sharedServingState } = this.dependencies
-    const canSubmit =
-      store.clusterVersion >= WEBSOCKET_MIN_VERSION && sharedServingState.canServeReads(clock.now())
+    const { clock, sharedServingState } = this.dependencies
+    const canSubmit = sharedServingState.canServeReads(clock.now())
     for (let n = canSubmit ? random.below(MAX_CHANGES_PER_ROUND) : 0; n > 0; n--) {
       const record = changeRing.words.subarray(
         changeRing.at(changeRing.tail),

@@ -18,7 +18,7 @@ import { Store } from '../swarm/table/store.ts'
 import { allocateFrontEndRings } from '../threads/producer.ts'
 import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
-import { bootstrapRecordForVersion, randomBootstrapRecord, SIMULATED_TABLE_LIMITS } from './bootstrap.ts'
+import { randomBootstrapRecord, SIMULATED_TABLE_LIMITS } from './bootstrap.ts'
 import { diskWithInjectedBug } from './canaries.ts'
 import { InvariantCheckers } from './checkers.ts'
 import { Connections } from './connections.ts'
@@ -65,8 +65,6 @@ export class Cluster {
   hasPendingAsyncWork = false
   /** If true, nodes that are due for a version upgrade wait before they restart. */
   postponeUpgrades = false
-  /** The highest cluster version that nodes support before their upgrade. */
-  versionBeforeUpgrade = 1
   private readonly options: ClusterOptions
   private readonly bootstrapRecord: BootstrapRecord
   private readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
@@ -361,9 +359,12 @@ export class Cluster {
       initialMembers: node.joinsExistingCluster ? [] : this.initialMembers,
       joinAddresses: node.joinsExistingCluster ? this.memberAddressesExcept(nodeNumber) : null,
       maxVoters: options.maxVoters,
-      maxClusterVersion: maxClusterVersionAt(node.upgradeAtMs, this.clock.now(), this.versionBeforeUpgrade),
-      createBootstrapRecord: (clusterId, clusterVersion) =>
-        bootstrapRecordForVersion(this.bootstrapRecord, clusterId, clusterVersion),
+      maxClusterVersion: maxClusterVersionAt(node.upgradeAtMs, this.clock.now()),
+      createBootstrapRecord: (clusterId, clusterVersion) => ({
+        ...this.bootstrapRecord,
+        clusterId,
+        clusterVersion,
+      }),
       onRaftIdAssigned: (id) =>
         mine() && !node.runsFromCopiedDisk && this.checkers.onRaftIdAssigned(nodeNumber, id),
       raftCore: options.raftCore,

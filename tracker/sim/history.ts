@@ -7,9 +7,6 @@ import { identityTagOfRecord } from '../swarm/accounting/accounts.ts'
 import {
   BATCH_ENTRY_KIND,
   BATCH_PART_HEADER_WORDS,
-  BOOTSTRAP_ENTRY_KIND,
-  CLUSTER_VERSION_ENTRY_KIND,
-  decodeJsonEntry,
   LOG_ENTRY_HEADER_WORDS,
   MEMBER_BATCH_HEADER_WORDS,
   REPLACE_SWARMS_ENTRY_KIND,
@@ -28,7 +25,6 @@ import {
   STARTED_EVENT_FLAG,
   WEBSOCKET_PEER_FLAG,
 } from '../swarm/table/change.ts'
-import { PRIVATE_SITE_MIN_VERSION } from '../swarm/table/cluster-version.ts'
 import { TIME_BUCKET_MS } from '../swarm/table/layout.ts'
 import { PasskeyAccountModel, type ReportedTotals } from './passkeys.ts'
 
@@ -61,8 +57,6 @@ export type HistoryEntry = {
   readonly term: number
   readonly entryCrc32: number
   readonly clusterTimeMs: number
-  /** The cluster version that the entry sets, or 0 if it sets none. */
-  readonly clusterVersion: number
   readonly memberBatches: readonly DecodedMemberBatch[]
   /** A restore chunk or the entry that activates a restore, or null for other entries. */
   readonly restoreChunk: RestoreChunk | null
@@ -94,10 +88,6 @@ export const decodeHistoryEntry = (index: number, term: number, data: Uint8Array
   let at = LOG_ENTRY_HEADER_WORDS
   const kind = words.length < LOG_ENTRY_HEADER_WORDS ? 0 : words[0]! & 0xff
   const count = kind === BATCH_ENTRY_KIND ? words[3]! : 0
-  const clusterVersion =
-    kind === BOOTSTRAP_ENTRY_KIND || kind === CLUSTER_VERSION_ENTRY_KIND
-      ? (decodeJsonEntry(words) as { level: number }).level
-      : 0
   for (let n = 0; n < count; n++, at += words[at + 4]!) memberBatches.push(decodeMemberBatch(words, at))
   const restoreChunk =
     kind === RESTORE_CHUNK_ENTRY_KIND || kind === REPLACE_SWARMS_ENTRY_KIND
@@ -112,7 +102,6 @@ export const decodeHistoryEntry = (index: number, term: number, data: Uint8Array
     term,
     entryCrc32: crc32(data, term),
     clusterTimeMs,
-    clusterVersion,
     memberBatches,
     restoreChunk,
   }
@@ -191,7 +180,6 @@ export class ReferenceModel {
     onChange?: (section: DecodedMemberBatch, change: DecodedPeerChange) => void,
   ): void {
     this.index = entry.index
-    this.swarmModel.clusterVersion = Math.max(this.swarmModel.clusterVersion, entry.clusterVersion)
     const previousSecond = Math.floor(this.clusterTimeMs / 1000)
     if (entry.clusterTimeMs > this.clusterTimeMs)
       this.clusterTimeMs = Math.min(entry.clusterTimeMs, this.clusterTimeMs + 2000)
@@ -281,22 +269,15 @@ export class ReferenceModel {
 
   private applyPasskeyChange(swarm: string, change: DecodedPeerChange, totals: ReportedTotals): void {
     const { swarmModel, passkeyAccount } = this
-    const { clusterVersion } = swarmModel
     const findPeer = () =>
       swarmModel.swarms
         .get(swarm)
         ?.peers.values()
         .find((peer) => peer.identityTag === change.peerIdentityTag)
     // A leave also evicts the client's entry at any other endpoint.
-    const evicts = change.isStoppedEvent && clusterVersion >= PRIVATE_SITE_MIN_VERSION
-    const evicted = evicts && passkeyAccount.hasPeer(totals.clientKey) ? findPeer() : undefined
+    const evicted = change.isStoppedEvent && passkeyAccount.hasPeer(totals.clientKey) ? findPeer() : undefined
     if (evicted !== undefined) swarmModel.swarms.get(swarm)!.peers.delete(evicted.address)
-    passkeyAccount.applyReportedTotals(
-      totals,
-      change.isStoppedEvent,
-      clusterVersion,
-      () => findPeer() !== undefined,
-    )
+    passkeyAccount.applyReportedTotals(totals, change.isStoppedEvent, () => findPeer() !== undefined)
   }
 
   private applyChange(c: DecodedPeerChange): void {

@@ -10,14 +10,12 @@ import { encodePasskey } from '../frontend/auth/passkey.ts'
 import type { Member } from '../replica/member.ts'
 import { addCredentialEntry } from '../swarm/credentials/credential-entry.ts'
 import {
-  CREDENTIALS_MIN_VERSION,
   findCredentialByName,
   PASSKEYS_OFF,
   passkeyMode,
   readSigningKeys,
 } from '../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../swarm/entries/entry.ts'
-import { PRIVATE_SITE_MIN_VERSION } from '../swarm/table/cluster-version.ts'
 import type { Store } from '../swarm/table/store.ts'
 import type { NodeEnvironment } from './host.ts'
 
@@ -48,13 +46,7 @@ export class SimulatedPasskey {
   /** The leader's periodic task: enables passkeys and creates one. */
   enableAndCreatePasskey(environment: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): void {
     const { store, injectedBug, random } = environment
-    if (
-      !this.enabled ||
-      injectedBug !== null ||
-      this.passkeyText !== null ||
-      store.clusterVersion < CREDENTIALS_MIN_VERSION
-    )
-      return
+    if (!this.enabled || injectedBug !== null || this.passkeyText !== null || store.clusterId === '') return
     if (passkeyMode(store) === PASSKEYS_OFF) {
       this.wasEnabledAfterBootstrap = true
       void member.propose(settingsEntry({ passkeys: 'optional' }))
@@ -152,11 +144,8 @@ export type ReportedTotals = ByteTotals & { readonly clientKey: string; readonly
 /** Reference model of the passkey's account, computed from the history. */
 export class PasskeyAccountModel {
   readonly accountedTotals: ByteTotals = { downloadedBytes: 0, uploadedBytes: 0 }
-  /**
-   * The clients that count as the passkey's peers. From cluster version 5 on, the value tells whether the
-   * client is still in its swarm. It is null if the client last announced before that version.
-   */
-  private readonly peersByClientKey = new Map<string, (() => boolean) | null>()
+  /** The clients that count as the passkey's peers. The value tells whether one is still in its swarm. */
+  private readonly peersByClientKey = new Map<string, () => boolean>()
   private readonly lastTotalsByClientKey = new Map<string, ByteTotals>()
   /** Totals from before a client's first known report. They count if its `started` arrives later. */
   private readonly baselinesByClientKey = new Map<string, ByteTotals>()
@@ -164,7 +153,7 @@ export class PasskeyAccountModel {
   /** Applies the periodic sweep, which finds the clients that were replaced or removed by a restore. */
   dropDepartedPeers(): void {
     for (const [clientKey, isInSwarm] of this.peersByClientKey)
-      if (isInSwarm?.() === false) this.peersByClientKey.delete(clientKey)
+      if (!isInSwarm()) this.peersByClientKey.delete(clientKey)
   }
 
   hasPeer(clientKey: string): boolean {
@@ -172,19 +161,9 @@ export class PasskeyAccountModel {
   }
 
   /** Applies a report. Each simulated session has its own peer ID, so its highest totals are its bytes. */
-  applyReportedTotals(
-    report: ReportedTotals,
-    leave: boolean,
-    clusterVersion: number,
-    isInSwarm: () => boolean,
-  ): void {
-    const usesSessions = clusterVersion >= PRIVATE_SITE_MIN_VERSION
+  applyReportedTotals(report: ReportedTotals, leave: boolean, isInSwarm: () => boolean): void {
     if (leave) this.peersByClientKey.delete(report.clientKey)
-    else this.peersByClientKey.set(report.clientKey, usesSessions ? isInSwarm : null)
-    if (!usesSessions) {
-      this.applyByVersion4Rules(report, leave)
-      return
-    }
+    else this.peersByClientKey.set(report.clientKey, isInSwarm)
     const { clientKey, isStartedEvent } = report
     if (!this.lastTotalsByClientKey.has(clientKey)) {
       this.lastTotalsByClientKey.set(clientKey, { ...report })
@@ -198,28 +177,6 @@ export class PasskeyAccountModel {
       highest[total] = Math.max(highest[total], report[total])
     }
     if (isStartedEvent) this.baselinesByClientKey.delete(clientKey)
-  }
-
-  private applyByVersion4Rules(
-    { clientKey, downloadedBytes, uploadedBytes, isStartedEvent }: ReportedTotals,
-    leave: boolean,
-  ): void {
-    const last = this.lastTotalsByClientKey.get(clientKey)
-    if (last === undefined && leave) return
-    const isReset =
-      isStartedEvent &&
-      (last === undefined || downloadedBytes < last.downloadedBytes || uploadedBytes < last.uploadedBytes)
-    const from = isReset
-      ? { downloadedBytes: 0, uploadedBytes: 0 }
-      : (last ?? { downloadedBytes, uploadedBytes })
-    this.accountedTotals.downloadedBytes += Math.max(0, downloadedBytes - from.downloadedBytes)
-    this.accountedTotals.uploadedBytes += Math.max(0, uploadedBytes - from.uploadedBytes)
-    if (leave) this.lastTotalsByClientKey.delete(clientKey)
-    else
-      this.lastTotalsByClientKey.set(clientKey, {
-        downloadedBytes: Math.max(downloadedBytes, from.downloadedBytes),
-        uploadedBytes: Math.max(uploadedBytes, from.uploadedBytes),
-      })
   }
 
   /** Compares the account with a table's. Returns the difference, or null if they agree. */
@@ -255,7 +212,6 @@ export class SimulatedImport {
   async sendNextBatch(environment: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): Promise<void> {
     const { store, random } = environment
     if (this.isAcknowledged || this.busyProcess === environment) return
-    if (store.clusterVersion < PRIVATE_SITE_MIN_VERSION) return
     this.busyProcess = environment
     const end = this.sentRowCount + ROWS_PER_BATCH
     const rows = IMPORTED_NAMES.slice(this.sentRowCount, end).map((name) => ({

@@ -5,7 +5,6 @@
 import type { Directory } from '../replica/directory/directory.ts'
 import type { Member } from '../replica/member.ts'
 import { replaceSwarmsEntry, restoreChunkEntry } from '../swarm/entries/entry.ts'
-import { RESTORE_MIN_VERSION } from '../swarm/snapshot/replace.ts'
 import { restoreChunksOf, torrentRecordWordCount } from '../swarm/snapshot/restore-chunks.ts'
 import type { NodeEnvironment } from './host.ts'
 import { proposeClusterVersionIfReady } from './upgrade.ts'
@@ -26,7 +25,7 @@ export class SimulatedBackupRestores {
    * if any.
    */
   backUpAndRestoreIfRequested(environment: NodeEnvironment, member: LeaderMember): void {
-    if (!this.isRestoreRequested || environment.store.clusterVersion < RESTORE_MIN_VERSION) return
+    if (!this.isRestoreRequested || environment.store.clusterId === '') return
     this.isRestoreRequested = false
     const chunks = this.savedBackupChunks
     this.savedBackupChunks = [...restoreChunksOf(environment.store)].flatMap(splitChunkIntoRecords)

@@ -21,8 +21,8 @@ export const randomUpgradeTimeMs = (random: Random, upgrades: boolean, joins: bo
   upgrades && !joins ? random.between(0, UPGRADE_START_DEADLINE_MS) : 0
 
 /** Returns the highest cluster version that a replica supports at `nowMs`. */
-export const maxClusterVersionAt = (upgradedMs: number, nowMs: number, oldVersion: number): number =>
-  nowMs >= upgradedMs ? MAX_CLUSTER_VERSION : oldVersion
+export const maxClusterVersionAt = (upgradedMs: number, nowMs: number): number =>
+  nowMs >= upgradedMs ? MAX_CLUSTER_VERSION : MAX_CLUSTER_VERSION - 1
 
 /** The leader's periodic task: proposes a higher cluster version once all members support it. */
 export const proposeClusterVersionIfReady = (
@@ -32,7 +32,7 @@ export const proposeClusterVersionIfReady = (
   deadAfterMs: number,
 ): void => {
   const { peers, otherMemberIds } = member
-  const { random, store, maxClusterVersion: clusterVersion } = environment
+  const { store, maxClusterVersion: clusterVersion } = environment
   const known = otherMemberIds.map((id) => {
     const maxSupportedVersion = peers.maxClusterVersionOf(id)
     const contact = peers.contactOf(id)
@@ -47,12 +47,6 @@ export const proposeClusterVersionIfReady = (
     deadAfterMs,
   )
   if (targetVersion === 0) return
-  const key = [
-    random.nextUint32() | 0,
-    random.nextUint32() | 0,
-    random.nextUint32() | 0,
-    random.nextUint32() | 0,
-  ] as const
   environment.recordTraceEvent('raise', targetVersion)
-  void member.propose(clusterVersionEntry(targetVersion, key))
+  void member.propose(clusterVersionEntry(targetVersion))
 }

@@ -13,13 +13,13 @@ export function bootstrappedTable(limits: TableLimits): {
 } {
   const store = new Store(allocateTableBuffers(limits, true))
   const apply = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
-  const keys = { hashSeed: 1, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
+  const keys = { hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
   const bootstrap = {
     clusterId: 'b'.repeat(32),
     ...keys,
     limits,
     settings: DEFAULT_SETTINGS,
-    level: MAX_CLUSTER_VERSION,
+    clusterVersion: MAX_CLUSTER_VERSION,
   }
   apply.apply(bootstrapEntry(bootstrap))
   return { store, apply }

@@ -1,7 +1,7 @@
 // Data-driven tests of the swarm table. Each file in testdata/ uses one store. Peers are printed sorted, so
 // the output is deterministic. Commands:
 //
-//   store interval=S peers=N torrents=N blocks=N [cluster-version=N] [details=on] [allow-private-ips=MODE]
+//   store interval=S peers=N torrents=N blocks=N [details=on] [allow-private-ips=MODE]
 //       Bootstraps a cluster. `interval` is the maximum interval in seconds.
 //   apply t=S [member=N] [incarnation=N]
 //       Applies the input lines as a batch of a member (default 7) in one run of its process (default 1):
@@ -52,6 +52,7 @@ import {
   SEEDER_FLAG,
   STARTED_EVENT_FLAG,
 } from './table/change.ts'
+import { MAX_CLUSTER_VERSION } from './table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory, UNITS_PER_PAGE } from './table/layout.ts'
 import { encodePublicationRecord, readPublication } from './table/publications.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
@@ -188,9 +189,15 @@ class CaseRunner {
       intervalMaxSeconds: interval,
       allowPrivate,
     }
-    const level = integerOption(c, 'cluster-version', 1)
     this.applier.apply(
-      bootstrapEntry({ clusterId: '0'.repeat(32), hashSeed: 1, idKey: [1, 2], limits, settings, level }),
+      bootstrapEntry({
+        clusterId: '0'.repeat(32),
+        hashKey: [1, 2, 3, 4],
+        idKey: [1, 2],
+        limits,
+        settings,
+        clusterVersion: MAX_CLUSTER_VERSION,
+      }),
     )
     return 'ok'
   }

@@ -26,11 +26,6 @@ export type ModelSwarm = {
 export class SwarmReferenceModel {
   readonly swarms = new Map<string, ModelSwarm>()
   timeBucket = 0
-  /**
-   * The cluster version. From version 2 on, a client that keeps its address and changes its port counts as
-   * moved.
-   */
-  clusterVersion = 1
 
   /** True if an announce must be committed, false if it only refreshes the peer. */
   announceNeedsCommit(
@@ -120,14 +115,14 @@ export class SwarmReferenceModel {
 
   removePeer(hash: string, address: string, v6: boolean, tag: number): void {
     const peers = this.swarms.get(hash)?.peers
-    if (peers === undefined || peers.delete(address) || this.clusterVersion < 2 || tag === 0) return
+    if (peers === undefined || peers.delete(address) || tag === 0) return
     for (const [key, peer] of peers)
       if (peer.identityTag === tag && peer.isIpv6 === v6 && this.couldBeSameClientEndpoints(key, address))
         peers.delete(key)
   }
 
   private couldBeSameClientEndpoints(from: string, to: string): boolean {
-    return portOf(from) === portOf(to) || (this.clusterVersion >= 2 && hostOf(from) === hostOf(to))
+    return portOf(from) === portOf(to) || hostOf(from) === hostOf(to)
   }
 
   refreshPeer(hash: string, address: string): void {

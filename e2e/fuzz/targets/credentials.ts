@@ -52,9 +52,11 @@ function createClusterState(): {
   const limits = tableLimitsForMemory(1 << 20, false)
   const store = new Store(allocateTableBuffers(limits, true))
   const log = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
-  const ids = { clusterId: '00112233445566778899aabbccddeeff', hashSeed: 1, idKey: [1, 2] as const }
+  const ids = { clusterId: '00112233445566778899aabbccddeeff', idKey: [1, 2] as const }
   const settings = { ...DEFAULT_SETTINGS, passkeys: 'required' as const }
-  log.apply(bootstrapEntry({ ...ids, limits, settings, hashKey: [1, 2, 3, 4], level: MAX_CLUSTER_VERSION }))
+  log.apply(
+    bootstrapEntry({ ...ids, limits, settings, hashKey: [1, 2, 3, 4], clusterVersion: MAX_CLUSTER_VERSION }),
+  )
   log.apply(settingsEntry(settings))
   const initialSigningKeyBytes = new Uint8Array(64).fill(7)
   for (let i = 0; i < 8; i++)

@@ -12,10 +12,8 @@ import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
-import { PRIVATE_SITE_MIN_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { AdminChangeResult } from './changes.ts'
-import { clusterVersionTooLowMessage } from './credentials.ts'
 import { assertChangeSucceeded } from './errors.ts'
 
 const MAX_TRANSFERS_PER_PAGE = 1000
@@ -34,14 +32,9 @@ export function accountingHandlers(
   dependencies: () => AccountingDependencies,
   allShards: () => ShardAccounting,
 ): Pick<ServiceImpl<typeof Cluster>, 'readTransfers' | 'changeHybridPairs'> {
-  const supported = (): AccountingDependencies => {
-    const { clusterVersion } = dependencies().store
-    if (clusterVersion >= PRIVATE_SITE_MIN_VERSION) return dependencies()
-    throw new ConnectError(clusterVersionTooLowMessage(clusterVersion), Code.Unavailable)
-  }
   return {
     async readTransfers({ cursor, pageSize }) {
-      supported()
+      dependencies()
       const limit = Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE)
       const { transfers, nextCursor } = await allShards().readTransfers(cursor, limit)
       return {
@@ -53,7 +46,7 @@ export function accountingHandlers(
         })),
       }
     },
-    changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(supported(), pairs, remove),
+    changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(dependencies(), pairs, remove),
   }
 }
 

@@ -13,14 +13,13 @@ import { CTRL_ACCESS_LISTS_OFFSET, MAX_DENIED_NETWORKS } from '../../swarm/table
 import {
   type AccessOrNetworkList,
   DENIED_NETWORKS_LIST,
-  DENIED_NETWORKS_MIN_VERSION,
   deniedNetworks,
   deniedNetworksStatus,
 } from '../../swarm/table/networks.ts'
-import { type Settings, validateSettings, withUnsupportedSettingsReset } from '../../swarm/table/settings.ts'
+import { type Settings, validateSettings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { AccountingDependencies } from './accounting.ts'
-import { CredentialManager, clusterVersionTooLowMessage } from './credentials.ts'
+import { CredentialManager } from './credentials.ts'
 import { createRestoreFunction, type RestoreBackupFunction } from './restore.ts'
 
 /** Outcome of an administrative change. */
@@ -79,7 +78,8 @@ export function createClusterStateEditor(
   restoreLeaderHint = leaderHint,
 ): ClusterStateEditor {
   const commitEntry = async (entry: Uint8Array): Promise<AdminChangeResult> => {
-    const outcome = await propose(entry)
+    // Before bootstrap, the table that a change was validated against is not the cluster's state.
+    const outcome = store.clusterId === '' ? 'refused' : await propose(entry)
     return proposalOutcomeToChangeResult(outcome, outcome === 'refused' ? await leaderHint() : '')
   }
   let last: Promise<unknown> = Promise.resolve()
@@ -100,15 +100,6 @@ export function createClusterStateEditor(
         const problem = validateSettings({ ...store.settings, ...change })
         if (problem !== null) return { kind: 'invalid', reason: problem }
         if (Object.keys(change).length === 0) return { kind: 'done' }
-        const supported = withUnsupportedSettingsReset(store.clusterVersion, change)
-        const unsupported = Object.keys(change).find(
-          (key) => supported[key as keyof Settings] !== change[key as keyof Settings],
-        )
-        if (unsupported !== undefined)
-          return {
-            kind: 'refused',
-            reason: `${unsupported}: ${clusterVersionTooLowMessage(store.clusterVersion)}`,
-          }
         return await commitEntry(settingsEntry(change))
       }),
     accessListSummary: (list) => accessListSummaryOf(store, list),
@@ -125,8 +116,6 @@ export function createClusterStateEditor(
             reason: `the list is at revision ${before.revision}, not the expected revision ${expectedRevision}`,
           }
         if (list === DENIED_NETWORKS_LIST) {
-          if (store.clusterVersion < DENIED_NETWORKS_MIN_VERSION)
-            return { kind: 'refused', reason: clusterVersionTooLowMessage(store.clusterVersion) }
           const existing = operation === 'replace' ? 0 : before.entries
           if (existing + hashes.length / 20 > MAX_DENIED_NETWORKS && operation !== 'remove')
             return { kind: 'full', reason: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }

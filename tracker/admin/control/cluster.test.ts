@@ -17,9 +17,11 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ShardChannels } from '../../shard/transport/channels.ts'
+import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ALLOW_LIST } from '../../swarm/table/access.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -46,11 +48,11 @@ async function startControlApi(t: TestContext) {
   log.apply(
     bootstrapEntry({
       clusterId: 'c'.repeat(32),
-      hashSeed: 5,
+      hashKey: [1, 2, 3, 4],
       idKey: [1, 2],
       limits,
       settings: DEFAULT_SETTINGS,
-      level: 1,
+      clusterVersion: MAX_CLUSTER_VERSION,
     }),
   )
   const seen = { stops: [] as boolean[], outcome: 'committed' as Awaited<ReturnType<ProposeEntry>> }
@@ -325,10 +327,15 @@ test('access lists support replace, add, remove and off, with revision and capac
   assert.deepEqual([off.active, off.entries], [false, 0])
 })
 
+test('administrative changes are refused before bootstrap', async () => {
+  const store = new Store(allocateTableBuffers(tableLimitsForMemory(16 << 20, false), true))
+  const { credentials } = createClusterStateEditor(store, async () => 'committed')
+  assert.equal((await credentials.rotatePasskeyKey()).kind, 'refused')
+})
+
 test('concurrent administrative changes are applied one at a time', async () => {
   const limits = tableLimitsForMemory(16 * 1024 * 1024, false)
-  const store = new Store(allocateTableBuffers(limits, true))
-  const log = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })
+  const { store, apply: log } = bootstrappedTable(limits)
   let inFlight = 0
   const changes = createClusterStateEditor(store, async (entry) => {
     assert.equal(++inFlight, 1, 'changes must not overlap')

@@ -130,17 +130,6 @@ test('a new client key is returned in the format that the agent reads', async (t
   assert.deepEqual((await root.listKeys({})).keys, [])
 })
 
-test('credentials and the passkey setting are rejected while the cluster version is too low', async (t) => {
-  const { root } = await startControlApiFixture(t, { clusterVersion: 3 })
-  for (const call of [
-    root.addPasskey({ name: 'ada' }),
-    root.rotatePasskeyKey({}),
-    root.changeSettings({ passkeys: PasskeyMode.REQUIRED }),
-  ])
-    await assert.rejects(call, failsWith(Code.Unavailable, /cluster version 3 does not/))
-  await root.changeSettings({ passkeys: PasskeyMode.OFF, numwantMax: 100 })
-})
-
 test('per-passkey metrics require a token', async (t) => {
   const { root, port } = await startControlApiFixture(t)
   await root.addPasskey({ name: 'ada "the first"' })

@@ -14,7 +14,6 @@ import {
 } from '../../swarm/credentials/credential-entry.ts'
 import {
   CREDENTIAL_KINDS,
-  CREDENTIALS_MIN_VERSION,
   type Credential,
   type CredentialKind,
   CredentialLookup,
@@ -25,8 +24,7 @@ import {
   readCredentialPage,
   readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
-import { credentialCapacityOf } from '../../swarm/credentials/record-writer.ts'
-import { PRIVATE_SITE_MIN_VERSION } from '../../swarm/table/cluster-version.ts'
+import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { includesDigest, ROOT_TOKEN_NAME, type StoredToken, tokenDigestOf } from '../auth/tokens.ts'
 import type { AdminChangeFailure, AdminChangeResult } from './changes.ts'
@@ -124,8 +122,6 @@ export class CredentialManager {
     const request = { ...fields, name: normalizeName(fields.name) }
     return runExclusively(async () => {
       const { kind, name } = request
-      const versionError = this.failureIfClusterVersionTooLow()
-      if (versionError !== null) return versionError
       const token =
         kind === 'token' ? `${TOKEN_PREFIX}${randomBytes(TOKEN_RANDOM_BYTES).toString('base64url')}` : ''
       const createdSeconds = Math.floor(nowMs() / 1000)
@@ -162,7 +158,7 @@ export class CredentialManager {
       if (credential === null)
         return {
           kind: 'full',
-          reason: `the limit of ${credentialCapacityOf(store)} credentials is reached; revoke unused credentials`,
+          reason: `the limit of ${MAX_CREDENTIALS} credentials is reached; revoke unused credentials`,
         }
       if (credential.proposalId !== proposalId) return nameTakenFailure(kind, name)
       // `secretOf` cannot return null here: adding a credential also creates the keys that secrets derive
@@ -174,11 +170,7 @@ export class CredentialManager {
   /** Stages a batch of existing passkeys. The last batch of an import makes all of them valid. */
   importPasskeys(batch: ImportBatch): Promise<ImportProgress | AdminChangeFailure> {
     const { store, runExclusively, commitEntry, nowMs = Date.now } = this.dependencies
-    return runExclusively(
-      async () =>
-        this.failureIfClusterVersionTooLow(PRIVATE_SITE_MIN_VERSION) ??
-        (await importPasskeyBatch(store, commitEntry, batch, Math.floor(nowMs() / 1000))),
-    )
+    return runExclusively(() => importPasskeyBatch(store, commitEntry, batch, Math.floor(nowMs() / 1000)))
   }
 
   revoke(kind: CredentialKind, name: string): Promise<AdminChangeResult> {
@@ -196,23 +188,12 @@ export class CredentialManager {
    */
   rotatePasskeyKey(): Promise<AdminChangeResult> {
     const { runExclusively, commitEntry } = this.dependencies
-    return runExclusively(
-      async () =>
-        this.failureIfClusterVersionTooLow() ??
-        (await commitEntry(rotateSigningKeyEntry({ key: randomBytes(32) }))),
-    )
+    return runExclusively(() => commitEntry(rotateSigningKeyEntry({ key: randomBytes(32) })))
   }
 
   /** Generation of the current passkey signing key. */
   get passkeySigningKeyGeneration(): number {
     return readSigningKeys(this.dependencies.store).generation
-  }
-
-  private failureIfClusterVersionTooLow(minVersion = CREDENTIALS_MIN_VERSION): AdminChangeFailure | null {
-    const { clusterVersion } = this.dependencies.store
-    return clusterVersion >= minVersion
-      ? null
-      : { kind: 'refused', reason: clusterVersionTooLowMessage(clusterVersion) }
   }
 }
 
@@ -241,8 +222,3 @@ export const notFoundFailure = (kind: CredentialKind, name: string): AdminChange
   kind: 'missing',
   reason: `there is no ${kind} named ${name}`,
 })
-
-/** Returns the error message for a feature that needs a higher cluster version. */
-export const clusterVersionTooLowMessage = (level: number): string =>
-  `cluster version ${level} does not support this operation; the cluster version is raised automatically ` +
-  'some time after all replicas are upgraded (see skep ctl status)'

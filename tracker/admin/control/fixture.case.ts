@@ -29,7 +29,6 @@ export const ALWAYS_RUNNING_REPLICA_STUBS = {
 export const ROOT_TOKEN = 'made-from-the-network-key'
 
 type FixtureOptions = {
-  readonly clusterVersion?: number
   readonly status?: StatusMessage
   /** Whether the replica is the leader and accepts changes. Default true. */
   readonly isLeader?: boolean
@@ -37,13 +36,15 @@ type FixtureOptions = {
 
 export async function startControlApiFixture(
   t: TestContext,
-  { clusterVersion = MAX_CLUSTER_VERSION, status = {}, isLeader = true }: FixtureOptions = {},
+  { status = {}, isLeader = true }: FixtureOptions = {},
 ) {
   const limits = tableLimitsForMemory(16 * 1024 * 1024, false)
   const store = new Store(allocateTableBuffers(limits, true))
   const log = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })
-  const bootstrap = { clusterId: 'c'.repeat(32), hashSeed: 5, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
-  log.apply(bootstrapEntry({ ...bootstrap, limits, settings: DEFAULT_SETTINGS, level: clusterVersion }))
+  const bootstrap = { clusterId: 'c'.repeat(32), hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
+  log.apply(
+    bootstrapEntry({ ...bootstrap, limits, settings: DEFAULT_SETTINGS, clusterVersion: MAX_CLUSTER_VERSION }),
+  )
   const propose: ProposeEntry = async (entry) => {
     if (isLeader) log.apply(entry)
     return isLeader ? 'committed' : 'refused'

@@ -16,7 +16,8 @@ import {
   passkeyImportStatusOf,
   STALLED_IMPORT_TIMEOUT_SECONDS,
 } from '../../swarm/credentials/passkey-import.ts'
-import { CREDENTIAL_COUNT_OFFSET, credentialCapacityOf } from '../../swarm/credentials/record-writer.ts'
+import { CREDENTIAL_COUNT_OFFSET } from '../../swarm/credentials/record-writer.ts'
+import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { AdminChangeFailure, AdminChangeResult } from './changes.ts'
 
@@ -114,7 +115,7 @@ function checkAndHashRows(store: Store, rows: readonly ImportRow[]): HashedRows 
   const hashes = new Int32Array(rows.length * PASSKEY_HASH_WORDS)
   const names: string[] = []
   const [seenNames, seenPasskeys] = [new Set<string>(), new Set<string>()]
-  let freeSlots = credentialCapacityOf(store) - store.controlWords[CREDENTIAL_COUNT_OFFSET]!
+  let freeSlots = MAX_CREDENTIALS - store.controlWords[CREDENTIAL_COUNT_OFFSET]!
   for (const [i, { name: rawName, passkey, line }] of rows.entries()) {
     const name = rawName.normalize()
     const failure = (kind: 'invalid' | 'full', problem: string) => ({
@@ -133,7 +134,7 @@ function checkAndHashRows(store: Store, rows: readonly ImportRow[]): HashedRows 
     const conflict = CONFLICT_MESSAGES[effect]?.(name)
     if (conflict !== undefined) return failure('invalid', conflict)
     if (effect === 'new' && --freeSlots < 0)
-      return failure('full', `the limit of ${credentialCapacityOf(store)} credentials is reached`)
+      return failure('full', `the limit of ${MAX_CREDENTIALS} credentials is reached`)
     seenNames.add(name)
     seenPasskeys.add(passkey)
     if (effect === 'unchanged') continue

@@ -7,7 +7,6 @@ import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { replaceSwarmsEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
-import { RESTORE_MIN_VERSION } from '../../swarm/snapshot/replace.ts'
 import { RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
 import { CTRL_LAST_RESTORE_ID_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -104,13 +103,6 @@ class RestoreOperation {
     const { store } = this
     const leader = await this.leaderRedirectMessage()
     if (leader !== '') return { kind: 'refused', reason: leader }
-    if (store.clusterVersion < RESTORE_MIN_VERSION)
-      return {
-        kind: 'refused',
-        reason:
-          `a restore requires cluster version ${RESTORE_MIN_VERSION}, but the cluster is at version ${store.clusterVersion}; it is raised ` +
-          'automatically some time after all replicas are upgraded (see skep ctl status)',
-      }
     if (replace !== '' && replace !== clusterIdOf(store))
       return {
         kind: 'invalid',

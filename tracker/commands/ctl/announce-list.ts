@@ -55,9 +55,7 @@ async function runAnnounceList(
   )
   if (hosts.length === 0) {
     const status = await client.status({})
-    // Use the announce ports that the replica reports, or the configured ones if an older replica reports
-    // none.
-    tiers = clusterAnnounceTiers(status, status.udpPort === 0 ? ports : announcePortsOf(status), only)
+    tiers = clusterAnnounceTiers(status, announcePortsOf(status), only)
     if (tiers.length === 0)
       throw new ExitError(
         'this replica has no advertised address; give the public host names with skep ctl announce-list HOST..., or start it with --public-url',

@@ -119,11 +119,6 @@ test('staged rows are invisible until the commit, and only one import can be ope
   assert.equal(isValid(passkeyOf(1)), true)
 })
 
-test('an import is refused below cluster version 5', async (t) => {
-  const { importLines } = await setUp(t, { clusterVersion: 4 })
-  assert.match((await importLines(csvRows(1))).text, /cluster version 4 does not support/)
-})
-
 test('only an admin can save a backup with credentials', async (t) => {
   const { root, client } = await setUp(t)
   const { text } = await root.addToken({ name: 'ops', role: 2 })

@@ -32,10 +32,10 @@ import {
 } from '../../swarm/machine/backup-conversion.ts'
 import { computeRestoreDifference, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
-import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { backupChunksOf, type ClusterClient } from './common/client.ts'
 import type { CtlContext } from './common/subcommand.ts'
+import { randomHashKey } from './shards/backup.ts'
 import { atShard, findShardLeaders, hasOtherShards } from './shards/leaders.ts'
 
 /**
@@ -157,7 +157,7 @@ async function replaceSwarmsOf(targets: readonly RestoreTarget[], next: Store, i
 /** Loads a backup's table. A backup omits the hash key, so lookups need a table rehashed with a known one. */
 async function loadBackupTable(file: string): Promise<Store> {
   const table = await loadTableFromChunks(snapshotChunksInBackup(readFileAsStream(file)))
-  return rehashTable(table, { clusterVersion: 1, seed: 1, key: [0, 0, 0, 0] })
+  return rehashTable(table, randomHashKey())
 }
 
 async function* restoreRequestsOf(store: Store, replaceClusterId: string) {
@@ -220,9 +220,9 @@ async function writeDataDirFromBackup(
   const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
   const log = await openLog(levelDbDisk(join(dataDir, 'replica')), { group: 0 })
   try {
-    const random = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
-    const identity = newRestoredClusterIdentity(random, MAX_CLUSTER_VERSION)
-    const memberId = memberIdFromRandomWords(random[11]!, random[12]!)
+    const random = new Int32Array(new Uint8Array(randomBytes(48)).buffer)
+    const identity = newRestoredClusterIdentity(random)
+    const memberId = memberIdFromRandomWords(random[10]!, random[11]!)
     const address = advertisedReplicaAddressOf(config) ?? ''
     const chunks = () => readFileAsStream(file)
     await restoreBackup({
@@ -232,7 +232,6 @@ async function writeDataDirFromBackup(
       address,
       memberId,
       openBackupStream: chunks,
-      clusterVersion: MAX_CLUSTER_VERSION,
     })
     return { clusterId: identity.clusterId, memberId, name }
   } finally {

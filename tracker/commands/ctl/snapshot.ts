@@ -1,7 +1,6 @@
 // Implements `skep ctl snapshot`: take a Raft snapshot, save a backup file, or verify one. Restoring is in
 // restore.ts.
 
-import { randomBytes } from 'node:crypto'
 import { existsSync, statSync } from 'node:fs'
 import { parseChoice } from '@skep/cli/arguments.ts'
 import { ExitError, UsageError } from '@skep/cli/command.ts'
@@ -10,19 +9,20 @@ import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { SnapshotResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
   type BackupHeader,
+  encodeBackupWithChecksum,
+  openBackup,
   readFileAsStream,
-  rewriteBackup,
   verifyBackupFile,
   writeBackup,
 } from '../../replica/snapshot/backup-file.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
-import { rehashSnapshotWithoutKey } from '../../swarm/machine/backup-conversion.ts'
+import { rehashSnapshot } from '../../swarm/machine/backup-conversion.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { backupChunksOf } from './common/client.ts'
 import { protoJson } from './common/format.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
 import { readBackupHeader, runRestore, shardOfBackup } from './restore.ts'
-import { backupOfAllShards, loadBackup, mergeBackups } from './shards/backup.ts'
+import { backupOfAllShards, loadBackup, mergeBackups, randomHashKey } from './shards/backup.ts'
 import { hasOtherShards } from './shards/leaders.ts'
 
 export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
@@ -96,7 +96,7 @@ async function* backupOfRunningCluster(context: CtlContext): AsyncGenerator<Uint
   const { client, options } = context
   const includeCredentials = options.withCredentials === true
   if (hasOtherShards(await client.status({}))) yield* backupOfAllShards(context, includeCredentials)
-  else yield* rehashBackupWithRandomSeed(backupChunksOf(client.saveSnapshot({ includeCredentials })))
+  else yield* rehashBackup(backupChunksOf(client.saveSnapshot({ includeCredentials })))
 }
 
 async function mergeBackupFiles(context: CtlContext, file: string, parts: string[]): Promise<void> {
@@ -137,16 +137,12 @@ function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
 }
 
 /**
- * Rehashes the backup's swarm table with a random seed, because its original order would leak information
+ * Rehashes the backup's swarm table with a random key, because its original order would leak information
  * about the cluster's hash key.
  */
-function rehashBackupWithRandomSeed(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
-  const hashSeed = randomBytes(4).readInt32LE()
-  return rewriteBackup(
-    source,
-    (bootstrap) => ({ ...(bootstrap as BootstrapRecord), hashSeed, level: 1 }),
-    (chunks) => rehashSnapshotWithoutKey(chunks, hashSeed),
-  )
+async function* rehashBackup(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  const { header, chunks } = await openBackup(source)
+  yield* encodeBackupWithChecksum(header, rehashSnapshot(chunks, randomHashKey()))
 }
 
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */

@@ -7,7 +7,6 @@ import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/ent
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocateTableBuffers, type StoreBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
-import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { APPLIED, type ChangeCommitResult, OutcomeRing, REFUSED } from '../../threads/outcome.ts'
@@ -23,11 +22,6 @@ export type LocalReplicaOptions = {
   readonly settings?: Partial<Settings>
   /** Maximum number of announces that can wait for their commit. Must be a power of two. */
   readonly maxPendingChanges?: number
-  /**
-   * The cluster version (the feature level of the Raft log format) to bootstrap with. Defaults to the newest
-   * one.
-   */
-  readonly clusterVersion?: number
 }
 
 export class LocalReplica {
@@ -67,12 +61,11 @@ export class LocalReplica {
     this.applyEntry(
       bootstrapEntry({
         clusterId: '00112233445566778899aabbccddeeff',
-        hashSeed: 12345,
+        hashKey: [1, 2, 3, 4],
         idKey: [1, 2],
         limits,
         settings: { ...DEFAULT_SETTINGS, ...options.settings },
-        ...(options.clusterVersion === 1 ? {} : { hashKey: [1, 2, 3, 4] as const }),
-        level: options.clusterVersion ?? MAX_CLUSTER_VERSION,
+        clusterVersion: MAX_CLUSTER_VERSION,
       }),
     )
     this.sharedState.setAnnounceIntervalSeconds(1800)
@@ -85,9 +78,8 @@ export class LocalReplica {
    * Fake of the replica thread's command that registers a torrent's name and size
    * (replica/thread/commands.ts).
    */
-  readonly publish = async (record: Int32Array): Promise<PublishOutcome | 'early'> => {
+  readonly publish = async (record: Int32Array): Promise<PublishOutcome> => {
     if (this.publicationsToReportAsMoved-- > 0) return 'moved'
-    if (this.store.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
     if (this.commitResultToReport === REFUSED) return 'refused'
     if (this.commitResultToReport !== APPLIED) return 'unknown'
     this.batchWriter.beginBatch(MEMBER_ID, 1, ++this.lastBatchNumber)

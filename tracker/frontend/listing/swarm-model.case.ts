@@ -7,6 +7,7 @@ import { EntryApplier } from '../../swarm/machine/apply.ts'
 import type { SwarmRowReader } from '../../swarm/queries/row.ts'
 import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../../swarm/table/change.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { decodePublication, encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
@@ -33,12 +34,12 @@ export class SwarmModel {
     const settings = DEFAULT_SETTINGS
     const bootstrap = {
       clusterId: '1'.repeat(32),
-      hashSeed: 1,
+      hashKey: [1, 2, 3, 4],
       idKey: [1, 2] as const,
       limits: LIMITS,
       settings,
     }
-    this.applier.apply(bootstrapEntry({ ...bootstrap, level: 3 }))
+    this.applier.apply(bootstrapEntry({ ...bootstrap, clusterVersion: MAX_CLUSTER_VERSION }))
   }
 
   private applyBatch(fill: (writer: BatchWriter) => void): void {

@@ -60,14 +60,6 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
     assert.match(await rpcErrorOf(publish(7, 'a')), /^DeadlineExceeded: tracker could not/)
   })
 
-  test(`${variant}: fails with an explanation if the cluster version is too old for publications`, async (t) => {
-    const { publish } = await setUpService(t, variant, { clusterVersion: 2 })
-    assert.match(
-      await rpcErrorOf(publish(1, 'a')),
-      /^FailedPrecondition: .*cluster version 3, but the cluster is at version 2/,
-    )
-  })
-
   test(`${variant}: rejects empty or overlong names and names with control or bidi characters`, async (t) => {
     const { publish } = await setUpService(t, variant)
     for (const name of ['', 'a\u202eb', 'a\nb', 'a\x7f', '\u2066a', '\u2028', 'é'.repeat(128)])

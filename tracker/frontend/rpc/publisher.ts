@@ -1,7 +1,6 @@
 // Implements the Publish RPC. The caller is announced as a seeder. Its torrent metadata is then committed,
 // unless the torrent is already published; only a write token can replace a publication. Rejects callers that
-// the `publish` setting does not allow, addresses over their rate limit, and all calls if the cluster version
-// is too old.
+// the `publish` setting does not allow, and addresses over their rate limit.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { create, fromJson, type JsonValue, type MessageInitShape, toJson } from '@bufbuild/protobuf'
@@ -16,7 +15,6 @@ import { SwarmRowReader } from '../../swarm/queries/row.ts'
 import {
   decodePublication,
   encodePublicationRecord,
-  PUBLICATIONS_MIN_VERSION,
   type Publication,
 } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -35,13 +33,8 @@ const PUBLISH_SERVICE = 'publish'
 /** Delay before a publication is routed again because its torrent is moving to another shard. */
 const MOVED_RETRY_DELAY_MS = 25
 
-/**
- * Proposes a torrent's metadata record to the Raft log and returns the result. 'early' means that the cluster
- * version is too old.
- */
-export type ProposePublication = (
-  record: Int32Array,
-) => Promise<'applied' | 'refused' | 'unknown' | 'early' | 'moved'>
+/** Proposes a torrent's metadata record to the Raft log and returns the result. */
+export type ProposePublication = (record: Int32Array) => Promise<'applied' | 'refused' | 'unknown' | 'moved'>
 type PublishResult = MessageInitShape<typeof PublishResponseSchema>
 /** The part of the response that the torrent's shard supplies. */
 type Registration = Pick<PublishResult, 'publication' | 'known'>
@@ -87,8 +80,9 @@ export class Publisher {
   ): Promise<PublishResult> {
     const { store, httpCounters } = this.options
     httpCounters.publishes++
+    // The `publish` setting is unknown until the replica has applied the bootstrap entry.
+    if (store.clusterId === '') throw new ConnectError('tracker is starting, try again', Code.Unavailable)
     assertMayPublish(permission, store.settings.publish)
-    if (store.clusterVersion < PUBLICATIONS_MIN_VERSION) throw clusterVersionError(store.clusterVersion)
     const announced = await announce(seederAnnounceOf(request))
     const deadlineMs = monotonicMs() + this.options.requestTimeoutMs
     do {
@@ -185,7 +179,7 @@ export class Publisher {
     request: PublishRequest,
     hadWriteToken: boolean,
   ): Promise<boolean> {
-    const { publish, requestTimeoutMs, store } = this.options
+    const { publish, requestTimeoutMs } = this.options
     const { name, sizeBytes, pieceLengthBytes, filesCount } = request
     const metadata = {
       name,
@@ -202,7 +196,6 @@ export class Publisher {
       promise,
     ])
     clearTimeout(timer)
-    if (outcome === 'early') throw clusterVersionError(store.clusterVersion)
     if (outcome === 'refused')
       throw new ConnectError('tracker cannot store this now, try again', Code.Unavailable)
     if (outcome === 'unknown')
@@ -232,13 +225,6 @@ function buildResponse(announced: AnnounceResponseInit, { publication, known }: 
     externalAddress: externalAddress!,
   } as PublishResult
 }
-
-const clusterVersionError = (level: number): ConnectError =>
-  new ConnectError(
-    `publishing requires cluster version ${PUBLICATIONS_MIN_VERSION}, but the cluster is at version ${level}; ` +
-      'the version is raised automatically a few minutes after all replicas are upgraded (see skep ctl status)',
-    Code.FailedPrecondition,
-  )
 
 function seederAnnounceOf({ infoHash, peerId, port, key }: PublishRequest): RpcAnnounce {
   const none = { numwant: 0, left: 0n, downloaded: 0n, uploaded: 0n }

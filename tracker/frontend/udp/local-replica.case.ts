@@ -5,6 +5,7 @@
 import { writeSync } from 'node:fs'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocateTableBuffers, type StoreBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -51,11 +52,11 @@ export class LocalReplica {
     this.applier.apply(
       bootstrapEntry({
         clusterId: '0123456789abcdef0123456789abcdef',
-        hashSeed: 0x5eed,
+        hashKey: [1, 2, 3, 4],
         idKey: [0x1234567, 0x89abcdef | 0],
         limits,
         settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on', ...settings },
-        level: 1,
+        clusterVersion: MAX_CLUSTER_VERSION,
       }),
     )
     this.replicaStatus.setAnnounceIntervalSeconds(1800)

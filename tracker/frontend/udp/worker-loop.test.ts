@@ -16,8 +16,7 @@ import {
   CONNECTION_ID_KEY_STATE_WORDS,
   CONNECTION_ID_WINDOW_MS,
 } from '../../swarm/credentials/connection-id.ts'
-import { clusterVersionEntry, settingsEntry } from '../../swarm/entries/entry.ts'
-import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { CTRL_CONNECTION_ID_KEYS_OFFSET, TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
@@ -290,7 +289,6 @@ test('applies the current settings to requests that waited for the replica to ca
   const id = connectionIdOf(exchange(connectRequest(1)))
   replicaStatus.setLeaseUntil(0)
   assert.deepEqual(exchange(startedAnnounce(id, 2)), [])
-  replica.applyEntry(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
   replica.applyEntry(settingsEntry({ passkeys: 'required' }))
   replicaStatus.setLeaseUntil(Infinity)
   loop.runIteration()

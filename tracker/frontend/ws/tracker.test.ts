@@ -8,7 +8,6 @@ import { accessListChangeEntry, BatchWriter, batchEntry } from '../../swarm/entr
 import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
-import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { encodePasskey } from '../auth/passkey.ts'
@@ -48,7 +47,7 @@ class Fixture {
   private lastBatchNumber = 0
 
   constructor(t: TestContext, options: LocalReplicaOptions = {}, maxAwaitingLeader = 2) {
-    this.replica = new LocalReplica({ clusterVersion: 3, ...options })
+    this.replica = new LocalReplica(options)
     t.after(() => this.replica.stop())
     const { store, sharedState: replicaStatus, changeRingBuffers } = this.replica
     const { counts, registry } = this
@@ -233,16 +232,6 @@ test('relays offers to a peer on another replica only if that replica is reachab
   assert.equal(w.counts.undelivered, 2)
 })
 
-test('rejects announces at cluster version 2 and names the required version', (t) => {
-  const w = new Fixture(t, { clusterVersion: 2 })
-  const [reply] = w.announce(new FakeClient(), 'ann')
-  assert.match(
-    String(reply!['failure reason']),
-    /requires cluster version 3, but the cluster is at version 2/,
-  )
-  assert.deepEqual([reply!.info_hash, w.replica.store.peerCount], [INFO_HASH, 0])
-})
-
 test('rejects a denied torrent and removes its connected peers', (t) => {
   const w = new Fixture(t)
   const ann = new FakeClient()
@@ -343,7 +332,7 @@ test('at the 32 MiB limit on buffered offers, drops further offers, or rejects t
 })
 
 test('accounts traffic to a passkey, lowers its peer count when the socket closes, and removes the peer on revocation', (t) => {
-  const w = new Fixture(t, { clusterVersion: MAX_CLUSTER_VERSION, settings: { passkeys: 'required' } })
+  const w = new Fixture(t, { settings: { passkeys: 'required' } })
   const { store } = w.replica
   const initialSigningKeyBytes = new Uint8Array(64).fill(3)
   w.replica.applyEntry(

@@ -13,7 +13,7 @@ import {
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
 import { type ChangeAdmission, COMMIT_CHANGE, createChangeAdmission } from '../../ratelimit/admission.ts'
-import { memberOfOwnerBit, WEBSOCKET_MIN_VERSION } from '../../swarm/peers/socket-owners.ts'
+import { memberOfOwnerBit } from '../../swarm/peers/socket-owners.ts'
 import {
   ANNOUNCE_DENIED,
   ANNOUNCE_NEEDS_COMMIT,
@@ -43,13 +43,7 @@ import {
   recordWebRtcSignalFrom,
   type WebPeer,
 } from './connection/peer-registry.ts'
-import {
-  CANNOT_STORE,
-  COMMIT_TIMED_OUT,
-  clusterVersionMessage,
-  RATE_LIMITED_MESSAGE,
-  REQUEST_EXPIRED,
-} from './failure-messages.ts'
+import { CANNOT_STORE, COMMIT_TIMED_OUT, RATE_LIMITED_MESSAGE, REQUEST_EXPIRED } from './failure-messages.ts'
 import { NO_OFFERS, offersOf, WaitingOfferSizeBudget } from './offers.ts'
 import { WebPasskeys } from './passkeys.ts'
 import type { ShardProxy } from './shard-proxy.ts'
@@ -263,15 +257,10 @@ export class WebTracker {
   }
 
   private announce(client: Client, request: Announce, nowMs: number): void {
-    const { store, registry, counts } = this.options
+    const { registry, counts } = this.options
     const { infoHash, peerId, event, seeder, offers } = request
     const key = infoHash + peerId
     counts.offers += offers.length
-    if (store.clusterVersion < WEBSOCKET_MIN_VERSION) {
-      counts.refusedClusterVersion++
-      this.sendFailure(client, request, clusterVersionMessage(store.clusterVersion))
-      return
-    }
     if (event === 'stopped') {
       const peer = registry.get(key)
       // A stopped peer stays in the swarm if it has another WebSocket connection.

@@ -13,7 +13,7 @@ export type AdvertisedAddress = {
   readonly address: string
   /** The member's start count (incarnation) when it advertised the address. */
   readonly incarnation: number
-  /** A random value that identifies this start of the member. Version 0.1.0 does not send it. */
+  /** A random value that identifies this start of the member. */
   readonly nonce?: string
   /**
    * True if the advertising process connected to this member directly, instead of being reported by another.

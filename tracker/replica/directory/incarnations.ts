@@ -4,7 +4,7 @@
 // copy started alongside the original, contradicts that record and is rejected.
 //
 // The leader decides which incarnation is current. A rejection is final only if it comes from the leader or
-// concerns a copy of the leader. Version 0.1.0 sends no incarnation details and is not checked.
+// concerns a copy of the leader.
 
 import { crc32 } from 'node:zlib'
 import { messageInfo } from '@skep/raft/message.ts'

@@ -5,11 +5,6 @@
 
 import type { Member } from './directory.ts'
 
-/**
- * First cluster version whose member directory stores member numbers (`--id`). Older versions would drop
- * them.
- */
-export const MIN_VERSION_WITH_MEMBER_NUMBERS = 3
 /** Maximum member number (`--id`). */
 export const MAX_MEMBER_NUMBER = 65_535
 

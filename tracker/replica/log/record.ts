@@ -32,7 +32,7 @@ const recordKey = (kind: number, group: number): Uint8Array => {
 export const metadataRecordKey = (group: number): Uint8Array => recordKey(1, group)
 export const snapshotKey = (group: number): Uint8Array => recordKey(3, group)
 export const identityKey = (group: number): Uint8Array => recordKey(4, group)
-/** Returns the key of the record of the other members' latest starts. Skep 0.1.0 ignores this record. */
+/** Returns the key of the record of the other members' latest starts. */
 export const memberStartsKey = (group: number): Uint8Array => recordKey(5, group)
 /** Returns the key range that contains all entries of a group. */
 export const entryKeyRange = (group: number): [Uint8Array, Uint8Array] => [

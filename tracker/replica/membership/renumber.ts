@@ -1,6 +1,6 @@
 // Assigns member numbers (see tracker/replica/directory/numbers.ts). A member gets the number that it
 // requests with `--id`, unless a recently active member holds it. The leader proposes the result. Differently
-// named members never share a number, and none is written while the cluster version does not support them.
+// named members never share a number.
 
 import { encodeConfChangeContext, type Member } from '../directory/directory.ts'
 import {
@@ -39,7 +39,6 @@ export const numberForNewMember = (
   const others = v.directory.members.filter((m) => m.name !== name)
   const holder = others.find((m) => now.get(m.id) === desired && isMemberNumberStillReserved(v, m.id))
   if (desired > 0 && holder !== undefined) return memberNumberTakenMessage(desired, holder.name, name)
-  if (v.desiredNumbers === undefined) return {}
   const sameName = v.directory.members.find((m) => m.name === name)
   const taken = others.map((m) => now.get(m.id)!)
   const candidates = [
@@ -56,9 +55,8 @@ export const numberForNewMember = (
  * Returns the change that gives members their requested numbers where possible, or null if none is needed.
  */
 export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => {
-  if (v.desiredNumbers === undefined) return null
   const { members } = v.directory
-  const next = resolveMemberNumberRequests(v, v.desiredNumbers)
+  const next = resolveMemberNumberRequests(v, v.desiredNumbers ?? new Map())
   const updated = members.flatMap((m): Member[] => {
     const number = next.get(m.id)!
     return number === (m.number ?? memberNumberFromNameSuffix(m.name)) || number === 0

@@ -32,7 +32,7 @@ type ClusterModel = {
   autoPromote: boolean
   lastConfChangeIndex: number
   /** Requested numbers by member ID, or null if the cluster version does not support numbers. */
-  desiredNumbers: Map<number, number> | null
+  desiredNumbers: Map<number, number>
 }
 
 const viewOf = (w: ClusterModel): ClusterView => ({
@@ -65,7 +65,7 @@ const viewOf = (w: ClusterModel): ClusterView => ({
   deadAfterSilenceMs: 2000,
   maxVoters: w.maxVoters,
   autoPromoteLearners: w.autoPromote,
-  ...(w.desiredNumbers === null ? {} : { desiredNumbers: w.desiredNumbers }),
+  desiredNumbers: w.desiredNumbers,
 })
 
 /** Returns the configuration after a change, skipping the joint phase. */
@@ -147,7 +147,7 @@ const parseClusterCase = (c: Case): ClusterModel => {
     maxVoters: integerOption(c, 'max', 5),
     autoPromote: !c.args.includes('operator'),
     lastConfChangeIndex: 100,
-    desiredNumbers: c.args.includes('old') ? null : desiredNumbers,
+    desiredNumbers,
   }
 }
 
@@ -205,7 +205,7 @@ for (const file of readdirSync(TESTDATA_URL))
       if (c.command === 'numbers') return formatMemberNumbers(world)
       if (c.command === 'request-number') {
         for (const [name, number] of c.options)
-          world.desiredNumbers!.set(world.directory.members.find((m) => m.name === name)!.id, Number(number))
+          world.desiredNumbers.set(world.directory.members.find((m) => m.name === name)!.id, Number(number))
         return 'ok'
       }
       if (c.command !== 'is')

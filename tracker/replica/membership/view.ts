@@ -41,7 +41,7 @@ export type ClusterView = {
   readonly autoPromoteLearners: boolean
   /** Members that advertise an address other than the one in the directory. */
   readonly changedMemberAddresses?: readonly { readonly id: number; readonly address: string }[]
-  /** Requested member numbers (`--id`) by ID. Absent if the cluster version does not support numbers. */
+  /** Requested member numbers (`--id`) by ID. */
   readonly desiredNumbers?: ReadonlyMap<number, number>
   /** Returns the host:port of a member's control API, or '' if it is unknown. */
   readonly controlAddressOf?: (id: number) => string

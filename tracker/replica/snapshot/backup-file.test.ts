@@ -15,6 +15,7 @@ import {
   snapshotWithNewClusterId,
 } from '../../swarm/machine/backup-conversion.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import {
   allocateTableBuffers,
   CTRL_CONNECTION_ID_KEYS_OFFSET,
@@ -49,11 +50,11 @@ const NEW_CONNECTION_ID_KEY = [0x11111111, 0x22222222] as const
 const SWARM_TABLE_LIMITS = tableLimitsForMemory(16 << 20, false)
 const BOOTSTRAP_RECORD: BootstrapRecord = {
   clusterId: SOURCE_CLUSTER_ID,
-  hashSeed: 12345,
+  hashKey: [1, 2, 3, 4],
   idKey: OLD_CONNECTION_ID_KEY,
   limits: SWARM_TABLE_LIMITS,
   settings: DEFAULT_SETTINGS,
-  level: 1,
+  clusterVersion: MAX_CLUSTER_VERSION,
 }
 const MEMBER_ID = 2 ** 40 + 5
 
@@ -132,7 +133,7 @@ const restoreIntoNewLog = async (file: Buffer, disk: MemoryDisk = memoryDisk()):
     }),
     convertChunks: (chunks) =>
       snapshotWithNewClusterId(
-        rehashSnapshot(chunks, { clusterVersion: 2, seed: 5, key: NEW_HASH_KEY }),
+        rehashSnapshot(chunks, NEW_HASH_KEY),
         TARGET_CLUSTER_ID,
         NEW_CONNECTION_ID_KEY,
       ),
@@ -177,7 +178,7 @@ test('a restored backup starts a new cluster with the same peers, a new ID and n
     [[77, 'r0', 'r0.example:5560']],
   )
   assert.equal(restored.store.controlWords[CTRL_COUNTERS_OFFSET], 300)
-  assert.equal(restored.store.clusterVersion, 2)
+  assert.equal(restored.store.clusterVersion, MAX_CLUSTER_VERSION)
   assert.deepEqual(
     [...restored.store.controlWords.subarray(CTRL_HASH_KEY_OFFSET, CTRL_HASH_KEY_OFFSET + 4)],
     NEW_HASH_KEY,

@@ -302,19 +302,6 @@ async function* chunksWithoutHeader(
   for await (const item of items) if (item instanceof Uint8Array) yield item
 }
 
-/** Yields a copy of a backup with transformed chunks and bootstrap record. */
-export async function* rewriteBackup(
-  pieces: AsyncIterable<Uint8Array>,
-  convertBootstrapRecord: (bootstrapRecord: unknown) => unknown,
-  convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
-): AsyncGenerator<Uint8Array> {
-  const { header, chunks } = await openBackup(pieces)
-  yield* encodeBackupWithChecksum(
-    { ...header, bootstrapRecord: convertBootstrapRecord(header.bootstrapRecord) },
-    convertChunks(chunks),
-  )
-}
-
 /** Reads a backup file's header. The checksum is verified only after the last of the chunks. */
 export async function openBackup(pieces: AsyncIterable<Uint8Array>) {
   const items = decodeBackup(pieces)

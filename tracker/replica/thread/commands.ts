@@ -2,7 +2,6 @@
 // command's ID.
 
 import { isConfigEntry } from '../../swarm/entries/entry.ts'
-import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { BackupStreams } from './backup.ts'
 import { recordAuditEvent } from './changes/audit.ts'
@@ -130,8 +129,7 @@ async function publishTorrent(
   { components, shutdown }: CommandHandlerOptions,
   record: Int32Array,
 ): Promise<ResponseByCommandKind['publish']> {
-  const { changeFeed, log, member, swarmTable } = components
-  if (swarmTable.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
+  const { changeFeed, log, member } = components
   if (log.writeFailure !== null || member.lacksWritableMajority || shutdown.isShuttingDown) return 'refused'
   return await changeFeed.publicationQueue.enqueuePublication(record, monotonicMs())
 }

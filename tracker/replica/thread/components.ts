@@ -137,7 +137,7 @@ export async function createComponents(
   const executorRings = allocateExecutorRings()
   const changeFeed = createChangeFeed(opened, executorRings, incarnation, swarmStateMachine, isBootstrapped)
   const statusReports = createMemberStatusReports(opened, incarnations, () => member)
-  const roster = createMemberRoster(opened, directoryStateMachine, swarmTable, statusReports)
+  const roster = createMemberRoster(opened, directoryStateMachine, statusReports)
   const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
   const base = {
     ...opened,
@@ -306,13 +306,11 @@ const createMemberStatusReports = (
 const createMemberRoster = (
   { options, network }: ReplicaStartupResources,
   members: MembersMachine,
-  store: Store,
   reports: MemberReports,
 ): MemberRoster =>
   new MemberRoster({
     members,
     isMemberDraining: (id) => reports.reportOf(id)?.draining === true,
-    clusterVersion: () => store.clusterVersion,
     standaloneShortId: network === null ? (options.id ?? 0) : 0,
   })
 

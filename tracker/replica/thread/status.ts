@@ -4,7 +4,6 @@
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
-import { MIN_VERSION_WITH_MEMBER_NUMBERS } from '../directory/numbers.ts'
 import type { EventLoopStats } from '../event-loop.ts'
 import { nextVersionUpgrade, type VersionUpgrade } from '../membership/cluster-version.ts'
 import { memberNumberTakenMessage } from '../membership/renumber.ts'
@@ -104,18 +103,14 @@ const describeShortIdConflict = ({
   identity,
   directoryStateMachine,
   roster,
-  swarmTable,
 }: ReplicaComponents): string => {
   const number = roster.shortIdOf(identity.memberId)
   const desired = options.id ?? 0
   if (desired === 0 || desired === number) return ''
-  const fallback = `this replica keeps ID ${number}`
-  if (swarmTable.clusterVersion < MIN_VERSION_WITH_MEMBER_NUMBERS)
-    return `--id ${desired} takes effect once all replicas are upgraded; until then ${fallback}`
   const holder = directoryStateMachine.directory.members.find((m) => roster.shortIdOf(m.id) === desired)
   return holder === undefined
     ? ''
-    : `${memberNumberTakenMessage(desired, holder.name, identity.name)}; until then ${fallback}`
+    : `${memberNumberTakenMessage(desired, holder.name, identity.name)}; until then this replica keeps ID ${number}`
 }
 
 const nextClusterVersionUpgrade = (

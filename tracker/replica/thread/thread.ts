@@ -147,15 +147,14 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
 }
 
 const newBootstrapRecord = (clusterId: string, clusterVersion: number): BootstrapRecord => {
-  const words = new Int32Array(new Uint8Array(randomBytes(28)).buffer)
+  const words = new Int32Array(new Uint8Array(randomBytes(24)).buffer)
   return {
     clusterId,
-    hashSeed: words[0]!,
-    ...(clusterVersion < 2 ? {} : { hashKey: [words[3]!, words[4]!, words[5]!, words[6]!] }),
-    idKey: [words[1]!, words[2]!],
+    hashKey: [...words.subarray(2)],
+    idKey: [words[0]!, words[1]!],
     limits: tableLimitsForMemory(options.memoryBytes, options.storesPeerDetails),
     settings: options.bootstrapSettings,
-    level: clusterVersion,
+    clusterVersion,
     ...(ownShard === 0 ? {} : { shard: ownShard }),
   }
 }
@@ -173,11 +172,7 @@ const findShardMismatch = ({ shard = 0 }: BootstrapRecord): string | null =>
  * members apply the same entries, so all need that capacity.
  */
 const findMemoryCapacityError = (required: TableLimits): string | null => {
-  const available = tableLimitsForMemory(
-    options.memoryBytes,
-    required.details,
-    required.publications !== undefined,
-  )
+  const available = tableLimitsForMemory(options.memoryBytes, required.details)
   for (const name of ['torrents', 'pages4', 'pages6'] as const)
     if (available[name] < required[name])
       return (

@@ -3,7 +3,6 @@
 import { monotonicMs } from '../../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
 import type { Directory } from '../directory/directory.ts'
-import { MIN_VERSION_WITH_MEMBER_NUMBERS } from '../directory/numbers.ts'
 import { type ClusterView, viewFromMember } from '../membership/view.ts'
 import type { MemberReports } from './common/status-report.ts'
 import type { ReplicaComponents } from './components.ts'
@@ -22,21 +21,13 @@ export function buildClusterView(parts: ReplicaComponents): ClusterView {
     changedMemberAddresses: parts.member.canServeReads(nowMs)
       ? (parts.network?.changedMemberAddresses() ?? [])
       : [],
-    ...requestedShortIdsOf(
-      parts.swarmTable.clusterVersion,
-      parts.directoryStateMachine.directory,
-      statusReports,
-    ),
+    desiredNumbers: requestedShortIdsOf(parts.directoryStateMachine.directory, statusReports),
     controlAddressOf: (id) => statusReports.reportOf(id)?.control ?? '',
   }
 }
 
 /** Returns the member numbers (`--id`) that members request in their status reports. */
 export const requestedShortIdsOf = (
-  clusterVersion: number,
   { members }: Directory,
   reports: Pick<MemberReports, 'reportOf'>,
-): Pick<ClusterView, 'desiredNumbers'> =>
-  clusterVersion < MIN_VERSION_WITH_MEMBER_NUMBERS
-    ? {}
-    : { desiredNumbers: new Map(members.map(({ id }) => [id, reports.reportOf(id)?.number ?? 0])) }
+): Map<number, number> => new Map(members.map(({ id }) => [id, reports.reportOf(id)?.number ?? 0]))

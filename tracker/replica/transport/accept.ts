@@ -335,7 +335,7 @@ export class Acceptor {
 }
 
 /**
- * Returns true if two HELLO frames may come from the same process. One without a nonce (version 0.1.0)
+ * Returns true if two HELLO frames may come from the same process. One without a nonce
  * matches any.
  */
 const mayBeSameProcess = (a: Hello, b: Hello): boolean =>

@@ -17,7 +17,6 @@ import {
   RAFT_MESSAGE_FRAME,
   STREAM_ACK_FRAME,
   WEBSOCKET_RELAY_FRAME,
-  WS_RELAY_MIN_CLUSTER_VERSION,
 } from './frames/frame.ts'
 import { encodeBatchIdAndVerdict, type Rejection } from './frames/frame-body.ts'
 import {
@@ -191,7 +190,7 @@ export class PeerConnections {
   sendWebSocketRelay(body: Uint8Array): boolean {
     const { connection } = this.linksByChannel[BULK_CHANNEL]!
     const lost = this.injectedFault?.loss !== undefined && this.options.random() < this.injectedFault.loss
-    if (lost || connection === null || this.maxClusterVersion < WS_RELAY_MIN_CLUSTER_VERSION) return false
+    if (lost || connection === null) return false
     if (connection.queuedBytes + body.length > WS_RELAY_SEND_QUEUE_LIMIT_BYTES) return false
     return this.options.frameWriter.writeWithoutRaftState(
       connection,
@@ -205,8 +204,7 @@ export class PeerConnections {
   get canSendWebSocketRelay(): boolean {
     return (
       this.linksByChannel[BULK_CHANNEL]!.state === 'up' &&
-      this.linksByChannel[CONTROL_CHANNEL]!.state === 'up' &&
-      this.maxClusterVersion >= WS_RELAY_MIN_CLUSTER_VERSION
+      this.linksByChannel[CONTROL_CHANNEL]!.state === 'up'
     )
   }
 

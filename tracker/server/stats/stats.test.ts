@@ -10,6 +10,7 @@ import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { batchEntry, bootstrapEntry, connectionIdKeyEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../../swarm/machine/apply.ts'
 import { KIND_PUT_PEER, SEEDER_FLAG } from '../../swarm/table/change.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -24,11 +25,11 @@ function createBootstrappedStore() {
   const log = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })
   const bootstrap = {
     clusterId: 'c'.repeat(32),
-    hashSeed: 5,
+    hashKey: [1, 2, 3, 4],
     idKey: [1, 2] as const,
     limits,
     settings: DEFAULT_SETTINGS,
-    level: 1,
+    clusterVersion: MAX_CLUSTER_VERSION,
   }
   log.apply(bootstrapEntry(bootstrap))
   return { store, log }

@@ -10,7 +10,7 @@ import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/me
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
-import { clusterVersionEntry, connectionIdKeyEntry, type HashKey } from '../../swarm/entries/entry.ts'
+import { clusterVersionEntry, connectionIdKeyEntry } from '../../swarm/entries/entry.ts'
 import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs, type SharedReplicaState } from '../../threads/state.ts'
@@ -242,8 +242,7 @@ async function raiseClusterVersion(
   from: number,
   to: number,
 ): Promise<void> {
-  const [a, b, c, d] = new Int32Array(new Uint8Array(randomBytes(16)).buffer) as unknown as HashKey
-  const outcome = await replica.propose(clusterVersionEntry(to, [a, b, c, d])).catch(() => 'unknown')
+  const outcome = await replica.propose(clusterVersionEntry(to)).catch(() => 'unknown')
   if (outcome === 'committed')
     log.info(
       { from, to },

@@ -2,7 +2,6 @@
 // balances the load, and commits the resulting topologies (plan.ts). The other shards learn the plan by
 // gossip and carry it out themselves. All progress is in the logs, so a new leader simply continues.
 
-import { SHARDING_MIN_VERSION } from '../../swarm/table/cluster-version.ts'
 import { CONFIG_SHARD } from '../ring/ring.ts'
 import { EPOCH_SHIFT } from '../ring/routes.ts'
 import { findShard, pendingMoves, type SlotMove, slotMovesOf, type Topology } from '../ring/topology.ts'
@@ -34,7 +33,7 @@ export class Coordinator {
   /** Records a new shard, or the addresses of a known one. The first new shard makes this cluster shard 0. */
   async register(gossip: Gossip): Promise<void> {
     const { host, routes } = this.node
-    const { store, accounting } = host.table
+    const { accounting } = host.table
     const known = findShard(routes.topology(), gossip.id)
     const isKnown = known?.clusterId === gossip.clusterId
     // A shard that has a topology and is not in this one was removed, and must not register again.
@@ -44,11 +43,6 @@ export class Coordinator {
         : gossip.report !== null
     )
       return
-    if (store.clusterVersion < SHARDING_MIN_VERSION)
-      throw new ShardRequestError(
-        'precondition',
-        `shard 0 is at cluster version ${store.clusterVersion}, but sharding needs ${SHARDING_MIN_VERSION}; upgrade all its replicas`,
-      )
     if (!isKnown && gossip.hybridCapacity < accounting.hybridPairs.table.highWaterMark)
       throw new ShardRequestError(
         'full',

@@ -6,7 +6,7 @@
 // serve the same slot, however stale their tables are.
 
 import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
-import { Hashing, KEYED_HASH_MIN_VERSION } from '../../swarm/table/hashing.ts'
+import { Hashing } from '../../swarm/table/hashing.ts'
 import * as layout from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { ALL_SLOTS, SLOT_COUNT, slotAtPosition } from './ring.ts'
@@ -224,7 +224,6 @@ export class ShardRoutes {
     const ringKey = this.topology()?.ringKey
     if (ringKey === undefined) return null
     const words = new Int32Array(layout.CONTROL_BLOCK_WORDS)
-    words[layout.CTRL_CLUSTER_VERSION_OFFSET] = KEYED_HASH_MIN_VERSION
     words.set(ringKey, layout.CTRL_HASH_KEY_OFFSET)
     this.ringHashing = new Hashing(words)
     return this.ringHashing

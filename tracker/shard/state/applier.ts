@@ -9,7 +9,6 @@
 //   target   merge      learns the new epoch, from any shard, and serves the slots
 
 import type { TableWriter } from '../../swarm/peers/table.ts'
-import { SHARDING_MIN_VERSION } from '../../swarm/table/cluster-version.ts'
 import * as layout from '../../swarm/table/layout.ts'
 import { ALL_SLOTS } from '../ring/ring.ts'
 import { EPOCH_SHIFT, FROZEN_FLAG, type ShardRoutes } from '../ring/routes.ts'
@@ -42,7 +41,6 @@ export class ShardApplier {
   }
 
   apply(command: ShardCommand, payload: Int32Array): void {
-    if (this.table.store.clusterVersion < SHARDING_MIN_VERSION) return
     if (command.action === 'merge') this.merge(command, payload)
     else if (this.routes.topology() === null) return
     else if (command.action === 'freeze') this.freeze(command.migration)

@@ -1,4 +1,4 @@
-// The log entries that change a shard's state, from cluster version 6 on. Such an entry is a JSON entry
+// The log entries that change a shard's state. Such an entry is a JSON entry
 // (tracker/swarm/entries/entry.ts) that is followed by a payload of 32-bit words.
 
 import {

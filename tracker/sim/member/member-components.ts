@@ -79,6 +79,6 @@ export const buildSimulatedClusterView = (
     maxVoters: environment.maxVoters,
     autoPromoteLearners: true,
     changedMemberAddresses: member.canServeReads(nowMs) ? network.changedMemberAddresses() : [],
-    ...requestedShortIdsOf(environment.store.clusterVersion, directory, reports),
+    desiredNumbers: requestedShortIdsOf(directory, reports),
   }
 }

@@ -227,7 +227,6 @@ class SimulatedMember implements SimulatedMemberProcess {
     this.roster = new MemberRoster({
       members,
       isMemberDraining,
-      clusterVersion: () => environment.store.clusterVersion,
       standaloneShortId: 0,
     })
     const member = this.createRaftMember(identity, incarnation, log, members)

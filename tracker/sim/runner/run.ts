@@ -3,7 +3,6 @@
 
 import { type Core, loadCore, RaftPanic } from '@skep/raft'
 import { Random } from '@skep/testing/sim/random.ts'
-import { CREDENTIALS_MIN_VERSION } from '../../swarm/credentials/credentials.ts'
 import { Cluster } from '../cluster.ts'
 import type { EventKind } from '../env/trace.ts'
 import type { InjectedBug } from '../host.ts'
@@ -100,7 +99,6 @@ export const runSimulation = async (options: RunOptions): Promise<SimulationResu
   const features = new Random(~options.seed)
   cluster.sharedPasskey.enabled = features.chance(0.6)
   cluster.sharedPasskey.import = features.chance(0.4) ? new SimulatedImport() : null
-  cluster.versionBeforeUpgrade = features.pick([1, CREDENTIALS_MIN_VERSION])
   cluster.startNodesAndClients()
   // In 80% of the runs, wait for the first leader before injecting faults.
   if (random.chance(0.8))

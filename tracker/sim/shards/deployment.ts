@@ -126,7 +126,6 @@ export class SimShard {
     const [a, b, c, d, e, f] = toWords(random.bytes(24))
     const keys = {
       clusterId: this.clusterId,
-      hashSeed: 1,
       hashKey: [a!, b!, c!, d!],
       idKey: [e!, f!],
     } as const
@@ -136,7 +135,7 @@ export class SimShard {
         ...keys,
         limits: LIMITS,
         settings,
-        level: MAX_CLUSTER_VERSION,
+        clusterVersion: MAX_CLUSTER_VERSION,
         ...(id === 0 ? {} : { shard: id }),
       }),
     )

@@ -16,7 +16,6 @@ import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { takeSnapshot } from '../../swarm/snapshot/snapshot.ts'
 import { ALLOW_LIST, isTorrentAllowed } from '../../swarm/table/access.ts'
 import * as change from '../../swarm/table/change.ts'
-import { CTRL_CLUSTER_VERSION_OFFSET } from '../../swarm/table/layout.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { hasSettled } from './checkers.ts'
 import { SimDeployment, type SimShard } from './deployment.ts'
@@ -256,20 +255,6 @@ test('a lost shard is removed only by force, and a fresh cluster can then take i
   for (const replica of lost.replicas) replica.isCutFromOtherShards = false
   await scenario.until(() => /was removed/.test(lost.learner.routes.unavailableReason))
   assert.ok(scenario.routes.owners().every((_, slot) => !lost.learner.routes.serves(slot)))
-})
-
-test('a cluster below version 6 accepts no shard', async () => {
-  const scenario = new Scenario()
-  for (const replica of scenario.first.replicas) {
-    replica.catchUp()
-    replica.store.controlWords[CTRL_CLUSTER_VERSION_OFFSET] = 5
-  }
-  const { routes } = scenario.startShard(1).learner
-  await scenario.until(() =>
-    scenario.logLines.some((line) => line.includes('shard 0 is at cluster version 5')),
-  )
-  assert.equal(scenario.routes.isSharded, false)
-  assert.match(routes.unavailableReason, /waiting for the configuration/)
 })
 
 test('a backup of a shard contains neither the ring key nor the routing table', async () => {

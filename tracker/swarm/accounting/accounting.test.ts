@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../credentials/credential-entry.ts'
 import { findCredentialByName } from '../credentials/credentials.ts'
-import { BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from '../entries/entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry, hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { loadTableFromChunks, rehashTable } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
@@ -20,6 +20,7 @@ import {
   KIND_REMOVE_PEER,
   STARTED_EVENT_FLAG,
 } from '../table/change.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { allocateTableBuffers, maxTrafficAccounts, type TableLimits } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
@@ -60,9 +61,18 @@ class AccountingHarness {
 
   constructor() {
     const settings = { ...DEFAULT_SETTINGS, passkeys: 'optional' as const }
-    const keys = { hashSeed: 1, hashKey: [1, 2, 3, 4] as const, idKey: [1, 2] as const }
+    const keys = { hashKey: [1, 2, 3, 4] as const, idKey: [1, 2] as const }
     this.applier.apply(
-      bootstrapEntry({ clusterId: 'ab'.repeat(16), ...keys, limits: LIMITS, settings, level: 4 }),
+      bootstrapEntry({
+        clusterId: 'ab'.repeat(16),
+        ...keys,
+        limits: LIMITS,
+        settings,
+        clusterVersion: MAX_CLUSTER_VERSION,
+      }),
+    )
+    this.applier.apply(
+      hybridPairsEntry(false, new Uint8Array(new Int32Array(10).fill(90).fill(91, 5).buffer)),
     )
     for (const name of PASSKEY_NAMES) {
       const initialSigningKeyBytes = new Uint8Array(64).fill(1)
@@ -157,7 +167,7 @@ class AccountingHarness {
       yield* chunks
     }
     const key = [random.nextUint32() | 0, random.nextUint32() | 0, 3, 4]
-    this.store = rehashTable(await loadTableFromChunks(each()), { clusterVersion: 4, seed: 0, key })
+    this.store = rehashTable(await loadTableFromChunks(each()), key)
     this.applier = new EntryApplier(this.store, NOOP_APPLIER_CALLBACKS)
   }
 }
@@ -265,7 +275,8 @@ test('one passkey can use only a quarter of the traffic accounts, so other passk
   world.applyAnnounce(client('ben', maxAccounts + 1), { ...start, uploaded: 5 }, 1, 0)
   assert.equal(findCredentialByName(world.store, 'passkey', 'anna')!.peers, maxAccounts / 4)
   assert.equal(findCredentialByName(world.store, 'passkey', 'ben')!.uploadedBytes, 5)
-  assert.equal(world.store.readCounter('accounts_refused_full'), (maxAccounts * 3) / 4)
+  // Each of the other clients is refused both an account and a session.
+  assert.equal(world.store.readCounter('accounts_refused_full'), (2 * maxAccounts * 3) / 4)
   assert.equal(world.store.peerCount, maxAccounts + 1)
 })
 

@@ -1,7 +1,6 @@
 // Write side of per-passkey accounting, used only by the state machine. It enforces a passkey's limit on
 // peers per torrent, evicts the peers of revoked passkeys, and credits each announce to its passkey and to
 // the transfer feed, identically on every member. sessions.ts decides how many bytes an announce adds.
-// `addReportedBytes` has the rules of cluster version 4, which apply until the version is raised.
 
 import {
   CREDENTIAL_ANNOUNCES_OFFSET,
@@ -30,30 +29,24 @@ import {
   STARTED_EVENT_FLAG,
   WEBSOCKET_PEER_FLAG,
 } from '../table/change.ts'
-import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import {
   ACCOUNT_WORDS,
   CREDENTIAL_WORDS,
   CTRL_ACCOUNTS_OFFSET,
   CTRL_REVOCATION_BACKLOG_OFFSET,
-  CTRL_TIME_BUCKET_OFFSET,
   CTRL_TRANSFER_FEED_LENGTH_OFFSET,
   firstAccountOffset,
-  RECENT_TRAFFIC_REPORT_SLOTS,
-  RECENT_TRAFFIC_REPORT_WORDS,
-  TIME_BUCKET_MS,
 } from '../table/layout.ts'
 import { bufferIndexOf, type Store } from '../table/store.ts'
 import {
   ACCOUNT_CHAIN_KEY_OFFSET,
-  ACCOUNT_DOWNLOADED_OFFSET,
-  ACCOUNT_ENDPOINT_HASH_OFFSET,
   ACCOUNT_INFO_HASH_OFFSET,
   ACCOUNT_PASSKEY_OFFSET,
   ACCOUNT_PEER_ID_HASH_OFFSET,
   ACCOUNT_TIMESTAMP_OFFSET,
   ACCOUNT_TOTALS_HASH_OFFSET,
-  ACCOUNT_UPLOADED_OFFSET,
+  ACCOUNT_WEB_KEY_END_OFFSET,
+  ACCOUNT_WEB_KEY_OFFSET,
   Accounts,
   ANNOUNCE_KEY_OFFSET,
   ANNOUNCE_PASSKEY_OFFSET,
@@ -68,34 +61,16 @@ import {
 import { TransferFeed } from './feed.ts'
 import { HybridPairs } from './hybrid-pairs.ts'
 import { type InfoHashFilter, roomForPasskey, SESSION_KEY_WORDS, SessionLedger } from './ledger.ts'
-import { newSession, type Report, type Session } from './sessions.ts'
+import type { Report } from './sessions.ts'
 
-/** Flag in an account's timestamp word: the account has the format of cluster version 5. */
-const CONVERTED_ACCOUNT_FLAG = 1 << 16
 /** Flag in an account's timestamp word: the account holds the key of a WebSocket peer. */
 const WEB_PEER_ACCOUNT_FLAG = 1 << 17
-const ACCOUNT_WEB_KEY_OFFSET = ACCOUNT_DOWNLOADED_OFFSET
 
 const ACCOUNT_HIGH_WATER_OFFSET = CTRL_ACCOUNTS_OFFSET
 const FREE_LIST_HEAD_OFFSET = CTRL_ACCOUNTS_OFFSET + 1
 const IN_USE_COUNT_OFFSET = CTRL_ACCOUNTS_OFFSET + 2
 const SWEEP_CURSOR_OFFSET = CTRL_ACCOUNTS_OFFSET + 3
 
-/**
- * Bytes that a 100 Gbit/s link carries in one 16-second time bucket. If a client's reported byte total grows
- * faster, the growth is ignored as implausible.
- */
-const MAX_BYTES_PER_TIME_BUCKET = (12.5e9 * TIME_BUCKET_MS) / 1000
-/**
- * Number of time buckets within which a delayed older announce can still arrive. A connection ID is valid for
- * two minutes.
- */
-const MAX_ANNOUNCE_DELAY_TIME_BUCKETS = 8
-/**
- * Identical byte totals for two info_hashes count as one hybrid torrent (BEP 52) if they are announced at
- * most this many 16-second time buckets apart.
- */
-const HYBRID_DEDUP_TIME_BUCKETS = 1
 /** Approximate time to check every traffic account once for expiry, in milliseconds of cluster time. */
 const FULL_SWEEP_DURATION_MS = 60_000
 const MIN_ACCOUNTS_CHECKED_PER_SWEEP = 1024
@@ -105,13 +80,6 @@ const REVOCATION_SWEEP_ACCOUNTS_PER_SECOND = 65_536
 const MAX_PEER_EVICTIONS_PER_SWEEP = 1024
 const ACCOUNTS_BUFFER_INDEX = bufferIndexOf('trafficAccounts')
 const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
-/** Maximum fraction of all accounts for one passkey, below cluster version 5. */
-const VERSION_4_ACCOUNT_SHARE_PER_PASSKEY = 0.25
-/**
- * A peer's first announce may plausibly report the traffic of this many 16-second time buckets, which is two
- * hours.
- */
-const NEW_PEER_ASSUMED_AGE_TIME_BUCKETS = 450
 
 /** Whether an announce comes from a stored peer's address and port, or only from its address (IPv6: /64). */
 export type EndpointMatch = 'endpoint' | 'address' | 'none'
@@ -134,7 +102,6 @@ export class Accounting extends Accounts {
   readonly ledger: SessionLedger
   private readonly feed: TransferFeed
   private readonly credentialsAsFloat64: Float64Array<SharedArrayBuffer>
-  private readonly reportHashScratch = new Int32Array(4)
   private readonly sessionKey = new Int32Array(SESSION_KEY_WORDS)
 
   constructor(store: Store, peers: PasskeyPeers) {
@@ -144,10 +111,6 @@ export class Accounting extends Accounts {
     this.ledger = new SessionLedger(store)
     this.feed = new TransferFeed(store)
     this.credentialsAsFloat64 = new Float64Array(store.buffers.credentialRecords)
-  }
-
-  private get usesSessions(): boolean {
-    return this.store.clusterVersion >= PRIVATE_SITE_MIN_VERSION
   }
 
   /**
@@ -185,11 +148,9 @@ export class Accounting extends Accounts {
       if (A[a + ACCOUNT_PASSKEY_OFFSET] === passkey && A[a + ACCOUNT_INFO_HASH_OFFSET] === words[hash])
         clients.push(a)
     if (clients.length < maxPeers) return true
-    const replaced = this.usesSessions
-      ? this.findReplaceableAccount(clients, words, at)
-      : clients.findLast((a) => A[a + ACCOUNT_ENDPOINT_HASH_OFFSET] === endpointHashOf(words, at))
+    const replaced = this.findReplaceableAccount(clients, words, at)
     if (replaced === undefined) return false
-    if (this.usesSessions) this.peers.evict(this.infoHashOf(replaced), this.identityTagOf(replaced))
+    this.peers.evict(this.infoHashOf(replaced), this.identityTagOf(replaced))
     this.closeAccount(replaced)
     return true
   }
@@ -212,17 +173,16 @@ export class Accounting extends Accounts {
 
   /**
    * True if the account's client is no longer in its swarm, for example after a `stopped` without the
-   * passkey. An account that is not converted yet may belong to a WebSocket peer that cannot be looked up.
+   * passkey.
    */
   private hasLeftSwarm(a: number): boolean {
     const A = this.accountWords
     const flags = A[a + ACCOUNT_TIMESTAMP_OFFSET]!
     const infoHash = this.infoHashOf(a)
-    if ((flags & CONVERTED_ACCOUNT_FLAG) === 0 || this.peers.hasPeer(infoHash, this.identityTagOf(a)))
-      return false
+    if (this.peers.hasPeer(infoHash, this.identityTagOf(a))) return false
     if ((flags & WEB_PEER_ACCOUNT_FLAG) === 0) return true
     const address = A.subarray(a + ACCOUNT_WEB_KEY_OFFSET, a + ACCOUNT_WEB_KEY_OFFSET + 4)
-    return !this.peers.hasWebPeer(infoHash, [...address, A[a + ACCOUNT_ENDPOINT_HASH_OFFSET]!])
+    return !this.peers.hasWebPeer(infoHash, [...address, A[a + ACCOUNT_WEB_KEY_END_OFFSET]!])
   }
 
   private infoHashOf(a: number): Int32Array {
@@ -263,25 +223,10 @@ export class Accounting extends Accounts {
     const r = this.credentialOffsetOfAnnounce(words, at, hash)
     if (r < 0) return
     const client = hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET)
-    let a = this.findAccount(words, hash, client)
-    const known = a >= 0
-    if (this.usesSessions) {
-      const isCredited = this.creditSession(words, at, hash, r, a, leaving)
-      if (leaving) this.releaseAccount(a, words, at, hash)
-      else
-        this.renewAccount(known ? a : this.openAccount(words, hash, client, r), words, at, hash, isCredited)
-      return
-    }
-    if (!known && leaving) return
-    if (!known) a = this.openAccount(words, hash, client, r)
-    if (a < 0) {
-      this.store.incrementCounter('accounts_refused_full')
-      return
-    }
-    this.copyAccountBeforeWrite(a)
-    this.accountWords[a + ACCOUNT_ENDPOINT_HASH_OFFSET] = endpointHashOf(words, at)
-    this.addReportedBytes(a, r, words, hash, known, (words[at]! & STARTED_EVENT_FLAG) !== 0)
-    if (leaving) this.closeAccount(a)
+    const a = this.findAccount(words, hash, client)
+    const isCredited = this.creditSession(words, at, hash, r, a, leaving)
+    if (leaving) this.releaseAccount(a, words, at, hash)
+    else this.renewAccount(a >= 0 ? a : this.openAccount(words, hash, client, r), words, at, hash, isCredited)
   }
 
   /** Credits the announce of a client with port 0, which has no peer and no account. */
@@ -308,7 +253,7 @@ export class Accounting extends Accounts {
     sessionKey.set(infoHash, 1)
     sessionKey[6] = hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET)
     const report = reportOf(words, at, hash, leaving, Math.floor(store.timeMs / 1000))
-    const credit = this.ledger.record(sessionKey, report, a >= 0, this.sessionOfVersion4Account(a, report))
+    const credit = this.ledger.record(sessionKey, report, a >= 0)
     if (credit.ignoredBecause === 'full') store.incrementCounter('accounts_refused_full')
     if (credit.ignoredBecause === 'implausible') store.incrementCounter('implausible_byte_counts')
     const hasCredit = credit.downloaded + credit.uploaded + credit.seedSeconds > 0 || credit.completed
@@ -327,20 +272,6 @@ export class Accounting extends Accounts {
     return credit.ignoredBecause === null
   }
 
-  /** Returns a session that continues from the totals of an account that is not converted yet, or null. */
-  private sessionOfVersion4Account(a: number, report: Report): Session | null {
-    if (a < 0 || (this.accountWords[a + ACCOUNT_TIMESTAMP_OFFSET]! & CONVERTED_ACCOUNT_FLAG) !== 0)
-      return null
-    const idleSeconds = (Math.max(0, this.idleBucketsOf(a) - 1) * TIME_BUCKET_MS) / 1000
-    return newSession(
-      { ...report, now: report.now - idleSeconds },
-      {
-        downloaded: this.accountsAsFloat64[(a + ACCOUNT_DOWNLOADED_OFFSET) / 2]!,
-        uploaded: this.accountsAsFloat64[(a + ACCOUNT_UPLOADED_OFFSET) / 2]!,
-      },
-    )
-  }
-
   /** Records the announce in the client's account. `a` is -1 if no account was free. */
   private renewAccount(a: number, words: Int32Array, at: number, hash: number, isCredited: boolean): void {
     const A = this.accountWords
@@ -349,11 +280,11 @@ export class Accounting extends Accounts {
       return
     }
     this.copyAccountBeforeWrite(a)
-    let flags = CONVERTED_ACCOUNT_FLAG | (A[a + ACCOUNT_TIMESTAMP_OFFSET]! & WEB_PEER_ACCOUNT_FLAG)
+    let flags = A[a + ACCOUNT_TIMESTAMP_OFFSET]! & WEB_PEER_ACCOUNT_FLAG
     if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
       flags |= WEB_PEER_ACCOUNT_FLAG
       A.set(words.subarray(at + 1, at + 5), a + ACCOUNT_WEB_KEY_OFFSET)
-      A[a + ACCOUNT_ENDPOINT_HASH_OFFSET] = words[at]! >>> 16
+      A[a + ACCOUNT_WEB_KEY_END_OFFSET] = words[at]! >>> 16
     }
     A[a + ACCOUNT_TIMESTAMP_OFFSET] = this.store.currentTimeBucket | flags
     A[a + ACCOUNT_TOTALS_HASH_OFFSET] = isCredited ? hashAnnouncedTotals(words, hash) : 0
@@ -365,78 +296,6 @@ export class Accounting extends Accounts {
     this.renewAccount(a, words, at, hash, false)
     if ((words[at]! & WEBSOCKET_PEER_FLAG) === 0) this.peers.evict(this.infoHashOf(a), this.identityTagOf(a))
     if (this.hasLeftSwarm(a)) this.closeAccount(a)
-  }
-
-  private addReportedBytes(
-    a: number,
-    r: number,
-    words: Int32Array,
-    hash: number,
-    known: boolean,
-    started: boolean,
-  ): void {
-    const { store, accountsAsFloat64 } = this
-    const A = this.accountWords
-    const now = store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
-    const [d, u] = [(a + ACCOUNT_DOWNLOADED_OFFSET) / 2, (a + ACCOUNT_UPLOADED_OFFSET) / 2]
-    const [hadDown, hadUp] = [accountsAsFloat64[d]!, accountsAsFloat64[u]!]
-    const idleBuckets = known
-      ? (now - A[a + ACCOUNT_TIMESTAMP_OFFSET]!) & 0xffff
-      : NEW_PEER_ASSUMED_AGE_TIME_BUCKETS
-    const down = this.byteTotalOrPreviousIfTooFast(readDownloadedBytes(words, hash), hadDown, idleBuckets + 2)
-    const up = this.byteTotalOrPreviousIfTooFast(readUploadedBytes(words, hash), hadUp, idleBuckets + 2)
-    // Lower totals mean a delayed announce, data that failed its hash check, or a restarted client.
-    const fewer = down < hadDown || up < hadUp
-    const half = idleBuckets > MAX_ANNOUNCE_DELAY_TIME_BUCKETS && down <= hadDown / 2 && up <= hadUp / 2
-    const restarted = known ? fewer && (started || half) : started
-    const [fromDown, fromUp] = restarted ? [0, 0] : known ? [hadDown, hadUp] : [down, up]
-    const downloadedDelta = Math.max(0, down - fromDown)
-    const uploadedDelta = Math.max(0, up - fromUp)
-    const reportHash = hashAnnouncedTotals(words, hash)
-    const again =
-      known && A[a + ACCOUNT_TOTALS_HASH_OFFSET] === reportHash && A[a + ACCOUNT_TIMESTAMP_OFFSET] === now
-    const hybridDuplicate =
-      downloadedDelta + uploadedDelta > 0 &&
-      this.isHybridTorrentDuplicate(a, reportHash, hashByteTotals(fromDown, fromUp))
-    accountsAsFloat64[d] = restarted ? down : Math.max(fromDown, down)
-    accountsAsFloat64[u] = restarted ? up : Math.max(fromUp, up)
-    A[a + ACCOUNT_TOTALS_HASH_OFFSET] = reportHash
-    A[a + ACCOUNT_TIMESTAMP_OFFSET] = now
-    if (!again && !hybridDuplicate) this.addTrafficToPasskey(r, downloadedDelta, uploadedDelta)
-  }
-
-  /**
-   * Returns the reported byte total `amount`, or `previous` if no link could have carried the difference
-   * within `buckets` time buckets of 16 seconds.
-   */
-  private byteTotalOrPreviousIfTooFast(amount: number, previous: number, buckets: number): number {
-    if (amount - previous <= MAX_BYTES_PER_TIME_BUCKET * buckets) return amount
-    this.store.incrementCounter('implausible_byte_counts')
-    return previous
-  }
-
-  /**
-   * True if the same client has just reported the same previous and current totals for another torrent, which
-   * means one hybrid torrent with two info_hashes. Otherwise records this report for the next comparison.
-   */
-  private isHybridTorrentDuplicate(a: number, reportHash: number, before: number): boolean {
-    const A = this.accountWords
-    const { reportHashScratch } = this
-    reportHashScratch[0] = A[a + ACCOUNT_PASSKEY_OFFSET]!
-    reportHashScratch[1] = A[a + ACCOUNT_PEER_ID_HASH_OFFSET]!
-    reportHashScratch[2] = reportHash
-    reportHashScratch[3] = before
-    const what = this.store.hashing.hashWords(reportHashScratch, 0, 4)
-    const at = this.hashChainCount + (what & (RECENT_TRAFFIC_REPORT_SLOTS - 1)) * RECENT_TRAFFIC_REPORT_WORDS
-    const now = this.store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
-    const torrent = A[a + ACCOUNT_INFO_HASH_OFFSET]!
-    if (A[at] === what && A[at + 1] !== torrent && ((now - A[at + 2]!) & 0xffff) <= HYBRID_DEDUP_TIME_BUCKETS)
-      return true
-    this.copyWordsBeforeWrite(at, RECENT_TRAFFIC_REPORT_WORDS)
-    A[at] = what
-    A[at + 1] = torrent
-    A[at + 2] = now
-    return false
   }
 
   private addTrafficToPasskey(r: number, down: number, up: number): void {
@@ -462,9 +321,8 @@ export class Accounting extends Accounts {
    */
   private openAccount(words: Int32Array, hash: number, client: number, r: number): number {
     const ownCount = this.store.credentialRecords[r + CREDENTIAL_PEER_COUNT_OFFSET]!
-    const isWithinShare = this.usesSessions
-      ? roomForPasskey(this.store, this.store.controlWords[IN_USE_COUNT_OFFSET]!, ownCount) > 0
-      : ownCount < this.hashChainCount * VERSION_4_ACCOUNT_SHARE_PER_PASSKEY
+    const isWithinShare =
+      roomForPasskey(this.store, this.store.controlWords[IN_USE_COUNT_OFFSET]!, ownCount) > 0
     const a = isWithinShare ? this.allocateAccount() : -1
     if (a < 0) return -1
     const A = this.accountWords
@@ -535,7 +393,7 @@ export class Accounting extends Accounts {
    * Closes the accounts of departed peers and of revoked passkeys, and drops expired sessions. If passkeys
    * are enabled, it evicts the peers of revoked passkeys.
    */
-  closeStaleAccounts(stepMs: number, lifetimeBuckets: number): void {
+  closeStaleAccounts(stepMs: number): void {
     this.ledger.dropExpiredSessions(stepMs)
     const A = this.accountWords
     const c = this.store.controlWords
@@ -561,10 +419,7 @@ export class Accounting extends Accounts {
         this.peers.evict(this.infoHashOf(a), this.identityTagOf(a))
         evictionsLeft--
       }
-      const isStale =
-        (A[a + ACCOUNT_TIMESTAMP_OFFSET]! & CONVERTED_ACCOUNT_FLAG) === 0
-          ? this.idleBucketsOf(a) > lifetimeBuckets
-          : lookupsLeft-- > 0 && this.hasLeftSwarm(a)
+      const isStale = lookupsLeft-- > 0 && this.hasLeftSwarm(a)
       if (revoked || isStale) this.closeAccount(a)
     }
     c[SWEEP_CURSOR_OFFSET] = at
@@ -674,6 +529,3 @@ const endpointHashOf = (words: Int32Array, at: number): number => {
   const [b, c, d] = v6 ? [words[at + 2]!, words[at + 3]!, words[at + 4]!] : [0, 0, 0]
   return hashPeerIdentity(words[at]! >>> 16, words[at + 1]!, b, c, d, 1)
 }
-
-const hashByteTotals = (down: number, up: number): number =>
-  hashPeerIdentity(down | 0, (down / 2 ** 32) | 0, up | 0, (up / 2 ** 32) | 0, 0, 1)

@@ -4,21 +4,19 @@
 // extra commit.
 //
 // The `trafficAccounts` buffer has three parts. First come the hash chain heads, keyed by passkey, torrent
-// and client, or only by passkey and torrent if the passkey has a peer limit. Then comes the table of recent
-// reports (accounting.ts). The accounts follow, with 16 words each:
+// and client, or only by passkey and torrent if the passkey has a peer limit. Then comes a reserved
+// area. The accounts follow, with 16 words each:
 //   0      next account in the chain or the free list (index + 1)
 //   1      passkey number, 0 if the account is free
 //   2-6    info_hash
 //   7      client (hash of the peer_id)
-//   8-9    downloaded (float64)
-//   10-11  uploaded (float64)
+//   8-11   key of a WebSocket peer, continued in word 15
 //   12     hash of downloaded, uploaded and left
-//   13     time bucket of the last change
+//   13     time bucket of the last change, and flags in the high half
 //   14     client in the chain key, 0 if the key has none
-//   15     hash of address and port
+//   15     last two bytes of a WebSocket peer's key
 //
-// From cluster version 5 on, the byte totals are in sessions (ledger.ts). An account is converted at its next
-// announce: word 13 gets flags in its high half, and words 8-11 and 15 hold the key of a WebSocket peer.
+// The byte totals are in sessions (ledger.ts).
 //
 // Offsets into a change record are relative to its info_hash, because from there on the ring and log formats
 // are the same.
@@ -46,12 +44,11 @@ export const ANNOUNCE_PASSKEY_OFFSET = 18
 export const ACCOUNT_PASSKEY_OFFSET = 1
 export const ACCOUNT_INFO_HASH_OFFSET = 2
 export const ACCOUNT_PEER_ID_HASH_OFFSET = 7
-export const ACCOUNT_DOWNLOADED_OFFSET = 8
-export const ACCOUNT_UPLOADED_OFFSET = 10
+export const ACCOUNT_WEB_KEY_OFFSET = 8
 export const ACCOUNT_TOTALS_HASH_OFFSET = 12
 export const ACCOUNT_TIMESTAMP_OFFSET = 13
 export const ACCOUNT_CHAIN_KEY_OFFSET = 14
-export const ACCOUNT_ENDPOINT_HASH_OFFSET = 15
+export const ACCOUNT_WEB_KEY_END_OFFSET = 15
 
 /**
  * Maximum number of accounts that a lookup visits in one hash chain. Only a read that races with the writer
@@ -62,14 +59,12 @@ const MAX_HASH_CHAIN_STEPS = 4096
 export class Accounts {
   protected readonly store: Store
   protected readonly accountWords: Int32Array<SharedArrayBuffer>
-  protected readonly accountsAsFloat64: Float64Array<SharedArrayBuffer>
   protected readonly hashChainCount: number
   private readonly hashInputScratch = new Int32Array(7)
 
   constructor(store: Store) {
     this.store = store
     this.accountWords = new Int32Array(store.buffers.trafficAccounts)
-    this.accountsAsFloat64 = new Float64Array(store.buffers.trafficAccounts)
     this.hashChainCount = maxTrafficAccounts(store.buffers.limits)
   }
 

@@ -5,7 +5,6 @@
 // A record in `hybridPairs` (record-table.ts) has the v2 info_hash in words 1-5 and the v1 info_hash in words
 // 6-10. The v2 info_hash is truncated to 20 bytes, as in announces.
 
-import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import {
   CTRL_CONFIG_VERSION_OFFSET,
   CTRL_HYBRID_PAGE_VERSIONS_OFFSET,
@@ -44,7 +43,6 @@ export class HybridPairs {
    */
   applyChange(isRemoval: boolean, pairs: Int32Array): void {
     const { table } = this
-    if (this.store.clusterVersion < PRIVATE_SITE_MIN_VERSION) return
     for (let v1 = 0; v1 < pairs.length; v1 += 2 * INFO_HASH_WORDS) {
       const v2 = v1 + INFO_HASH_WORDS
       for (const record of table.find(pairs, v2)) {

@@ -4,10 +4,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addCredentialEntry, revokeCredentialEntry } from '../credentials/credential-entry.ts'
-import { clusterVersionEntry, hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
+import { hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
 import { rehashTable } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
-import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { allocateTableBuffers, maxTrafficAccounts, tableLimitsForMemory } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
 import { TransferFeed } from './feed.ts'
@@ -171,15 +170,6 @@ test('a crashed client replaces its old peer from a new port, but a client at an
   }
 })
 
-test('a session continues across the raise to cluster version 5', () => {
-  const site = new TestSite(bootstrappedStore(4))
-  site.announce({}, START, { down: 100 })
-  assert.equal(new TransferFeed(site.store).length, 0)
-  site.applier.apply(clusterVersionEntry(5, [1, 2, 3, 4]))
-  site.announce({}, { down: 50 }, { down: 130 }, stop(150))
-  assert.deepEqual(site.totalsOf(), { down: 150, up: 0, peers: 0 })
-})
-
 test('a snapshot holds the state from when it began, and a backup keeps sessions and pairs but not the feed', () => {
   const site = new TestSite()
   site.applier.apply(HYBRID_PAIR_ENTRY)
@@ -193,9 +183,7 @@ test('a snapshot holds the state from when it began, and a backup keeps sessions
   for (const chunk of snapshot.chunks()) restorer.addChunk(chunk)
   restorer.finish()
   assert.equal(tableChecksum(copy), checksum)
-  const restored = new TestSite(
-    rehashTable(copy, { clusterVersion: MAX_CLUSTER_VERSION, seed: 0, key: [5, 6, 7, 8] }),
-  )
+  const restored = new TestSite(rehashTable(copy, [5, 6, 7, 8]))
   restored.announce({ torrent: 2, down: 130 })
   assert.deepEqual([restored.totalsOf().down, new TransferFeed(restored.store).length], [130, 1])
 })
@@ -255,7 +243,7 @@ test('a client with port 0 is credited, but has no peer', () => {
 
 test("a passkey's share of the sessions is a share of the memory limit", () => {
   const memoryBytes = 16 << 20
-  const site = new TestSite(bootstrappedStore(MAX_CLUSTER_VERSION, tableLimitsForMemory(memoryBytes, false)))
+  const site = new TestSite(bootstrappedStore(tableLimitsForMemory(memoryBytes, false)))
   for (let peerId = 1; site.store.readCounter('accounts_refused_full') === 0; peerId++)
     site.announce({ peerId, port: peerId }, START)
   assert.ok(site.totalsOf().peers > 5000)

@@ -101,18 +101,16 @@ export class SessionLedger {
 
   /**
    * Applies a report to the sessions with this key and returns its credit. `wasInSwarm` is true if the client
-   * has been in the swarm since its previous announce. `inherited` is the session to start from if none is
-   * stored.
+   * has been in the swarm since its previous announce.
    */
-  record(key: Int32Array, report: Report, wasInSwarm: boolean, inherited: Session | null): Credit {
+  record(key: Int32Array, report: Report, wasInSwarm: boolean): Credit {
     const { table } = this
     const { capacity } = table.layout
     const records = table.find(key, 0)
     const sessions = records.map((record) => this.readSession(record))
     const room = roomForPasskey(this.store, table.count, table.words[this.sessionCountOffsetOf(key[0]!)]!)
-    if (inherited !== null && records.length === 0 && room > 0) sessions.push(inherited)
     const credit = applyReport(sessions, report, {
-      mayOpenSession: room > sessions.length - records.length,
+      mayOpenSession: room > 0,
       mayHaveBeenForgotten:
         table.words[4 * capacity + 1] !== 0 &&
         [0, 1].some((filter) =>

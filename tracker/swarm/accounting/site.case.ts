@@ -39,11 +39,11 @@ export type TestAnnounce = {
   readonly left?: number
 }
 
-export function bootstrappedStore(clusterVersion = MAX_CLUSTER_VERSION, limits = SMALL_LIMITS): Store {
+export function bootstrappedStore(limits = SMALL_LIMITS): Store {
   const store = new Store(allocateTableBuffers(limits, true))
-  const keys = { clusterId: 'ab'.repeat(16), hashSeed: 1, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
+  const keys = { clusterId: 'ab'.repeat(16), hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
   new EntryApplier(store, NO_EVENTS).apply(
-    bootstrapEntry({ ...keys, limits, settings: DEFAULT_SETTINGS, level: clusterVersion }),
+    bootstrapEntry({ ...keys, limits, settings: DEFAULT_SETTINGS, clusterVersion: MAX_CLUSTER_VERSION }),
   )
   return store
 }

@@ -3,10 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bootstrapEntry, clusterVersionEntry, settingsEntry } from '../entries/entry.ts'
+import { bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { chunkWithoutSecrets, rehashSnapshot } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
@@ -24,7 +25,6 @@ import {
   findCredentialByName,
   findCredentialByNumber,
   listCredentials,
-  passkeyMode,
   readSigningKeys,
 } from './credentials.ts'
 
@@ -32,10 +32,14 @@ const LIMITS = tableLimitsForMemory(32 << 20, false)
 const NOOP_APPLIER_CALLBACKS = { onChangesApplied() {}, onBatch() {} }
 const filledBytes = (length: number, byte: number): Uint8Array => new Uint8Array(length).fill(byte)
 
-function setUp(level = 4) {
+function setUp() {
   const store = new Store(allocateTableBuffers(LIMITS, true))
   const apply = new EntryApplier(store, NOOP_APPLIER_CALLBACKS)
-  const own = { clusterId: 'ab'.repeat(16), hashSeed: 5, hashKey: [1, 2, 3, 4] as const, level }
+  const own = {
+    clusterId: 'ab'.repeat(16),
+    hashKey: [1, 2, 3, 4] as const,
+    clusterVersion: MAX_CLUSTER_VERSION,
+  }
   apply.apply(bootstrapEntry({ ...own, idKey: [11, 22], limits: LIMITS, settings: DEFAULT_SETTINGS }))
   const add = (fields: Partial<NewCredential> & { name: string }): void =>
     apply.apply(
@@ -148,38 +152,6 @@ test('the first credential sets the signing keys, and a rotation keeps the previ
   assert.deepEqual(clientKeySecret, filledBytes(32, 2))
 })
 
-test('ignores credentials and the passkey setting below cluster version 4', () => {
-  const { store, apply, add } = setUp(3)
-  const before = tableChecksum(store)
-  add({ name: 'a' })
-  apply.apply(settingsEntry({ passkeys: 'required' }))
-  assert.equal(passkeyMode(store), 0)
-  assert.equal(tableChecksum(store), before)
-})
-
-test('accepts credentials once a restored older cluster is raised to version 4', () => {
-  const { store } = setUp(3)
-  const copy = new Store(allocateTableBuffers(LIMITS, true))
-  const restorer = new SnapshotRestorer(copy)
-  for (const chunk of takeSnapshot(store).chunks()) restorer.addChunk(chunk)
-  restorer.finish()
-  const apply = new EntryApplier(copy, NOOP_APPLIER_CALLBACKS)
-  const add = addCredentialEntry({
-    kind: 'passkey',
-    name: 'a',
-    createdAtSeconds: 0,
-    proposalId: 0,
-    initialSigningKeyBytes: filledBytes(64, 1),
-  })
-  apply.apply(add)
-  assert.equal(findCredentialByName(copy, 'passkey', 'a'), null)
-  apply.apply(clusterVersionEntry(4, [0, 0, 0, 0]))
-  apply.apply(add)
-  apply.apply(settingsEntry({ passkeys: 'required' }))
-  assert.equal(findCredentialByName(copy, 'passkey', 'a')?.number, 0x10000)
-  assert.equal(passkeyMode(copy), 2)
-})
-
 test('a snapshot keeps all credentials, and a backup keeps passkeys but drops signing keys and API tokens', async () => {
   const { store, add } = setUp()
   add({ name: 'gone', kind: 'token', role: 'admin', tokenHash: filledBytes(32, 0x5c) })
@@ -199,8 +171,7 @@ test('a snapshot keeps all credentials, and a backup keeps passkeys but drops si
   }
   const restored = new Store(allocateTableBuffers(LIMITS, true))
   const again = new SnapshotRestorer(restored)
-  for await (const chunk of rehashSnapshot(all(), { clusterVersion: 4, seed: 5, key: [1, 2, 3, 4] }))
-    again.addChunk(chunk)
+  for await (const chunk of rehashSnapshot(all(), [1, 2, 3, 4])) again.addChunk(chunk)
   again.finish()
   assert.deepEqual(listCredentials(restored, 'token'), [])
   assert.deepEqual(listCredentials(restored, 'passkey'), listCredentials(store, 'passkey'))

@@ -21,8 +21,7 @@
 //   30     free list link
 //   31     in a sharded deployment, the configuration version of the last change (tracker/shard/state/config.ts)
 //
-// A reused slot gets a new generation, so an old passkey matches no record. Up to cluster version 4, the
-// table had one group of 65,536 slots, and the generation had 16 bits. Such numbers stay valid.
+// A reused slot gets a new generation, so an old passkey matches no record.
 
 import {
   CREDENTIAL_WORDS,
@@ -43,8 +42,6 @@ import {
   passkeyHashChainHeadOffset,
 } from './credential-index.ts'
 
-/** First cluster version that supports credentials. */
-export const CREDENTIALS_MIN_VERSION = 4
 /** Maximum length of a credential's name, in UTF-8 bytes. */
 export const MAX_CREDENTIAL_NAME_BYTES = 32
 
@@ -149,20 +146,17 @@ export const credentialsRevision = (store: Store): number =>
  * so other threads than the writer may use it only as a hint.
  */
 export function credentialOffsetOf(store: Store, number: number): number {
-  const k = slotOfNumber(store, number) * CREDENTIAL_WORDS
+  const k = slotOfNumber(number) * CREDENTIAL_WORDS
   const C = store.credentialRecords
   return C[k + CREDENTIAL_KIND_OFFSET] !== 0 && C[k + CREDENTIAL_NUMBER_OFFSET] === (number | 0) ? k : -1
 }
 
 /** Returns the only slot that can hold the credential with this number. */
-function slotOfNumber(store: Store, number: number): number {
+function slotOfNumber(number: number): number {
   const position = number & (SLOTS_PER_GROUP - 1)
   const slot = (number >>> SLOT_GROUP_SHIFT) * SLOTS_PER_GROUP + position
-  // A number from cluster version 4 is always in group 0, but its generation may extend into the group bits.
-  return slot < MAX_CREDENTIALS &&
-    store.credentialRecords[slot * CREDENTIAL_WORDS + CREDENTIAL_NUMBER_OFFSET] === (number | 0)
-    ? slot
-    : position
+  // No record matches a number beyond the table, so any slot will do for it.
+  return slot < MAX_CREDENTIALS ? slot : 0
 }
 
 /** Returns the number of committed passkey imports. It is also the serial of the most recent one. */
@@ -209,7 +203,7 @@ export class CredentialLookup {
 
   /** Loads the credential with this number. Returns false if it does not exist or was revoked. */
   loadByNumber(number: number): boolean {
-    return this.loadSlot(slotOfNumber(this.store, number)) && this.number === number >>> 0
+    return this.loadSlot(slotOfNumber(number)) && this.number === number >>> 0
   }
 
   /** Loads the credential of a kind (such as KIND_PASSKEY) with this name. Returns false if there is none. */

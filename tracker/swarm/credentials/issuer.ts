@@ -24,7 +24,6 @@ import {
   CREDENTIAL_MAX_PEERS_OFFSET,
   CREDENTIAL_NAME_OFFSET,
   CREDENTIAL_PROPOSAL_ID_OFFSET,
-  CREDENTIALS_MIN_VERSION,
   CredentialLookup,
   encodeName,
   hasStoredHash,
@@ -63,7 +62,6 @@ export class CredentialIssuer {
   }
 
   applyChange(change: CredentialChange): void {
-    if (this.store.clusterVersion < CREDENTIALS_MIN_VERSION) return
     changeCredentials(this.store, () => {
       if (change.action === 'add') this.add(change)
       else if (change.action === 'revoke') this.revoke(change)

@@ -6,10 +6,11 @@ import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import { batchEntry, bootstrapEntry, clusterVersionEntry } from '../entries/entry.ts'
+import { batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { chunkWithoutSecrets, loadTableFromChunks, rehashTable } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
@@ -47,10 +48,17 @@ function tableOver(store: Store) {
   return { store, apply, stage, commit, isValid, waitForDiscard }
 }
 
-function setUp(level = 5) {
+function setUp() {
   const table = tableOver(new Store(allocateTableBuffers(LIMITS, true)))
-  const ids = { clusterId: 'ab'.repeat(16), hashSeed: 5, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
-  table.apply(bootstrapEntry({ ...ids, level, limits: LIMITS, settings: DEFAULT_SETTINGS }))
+  const ids = { clusterId: 'ab'.repeat(16), hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
+  table.apply(
+    bootstrapEntry({
+      ...ids,
+      clusterVersion: MAX_CLUSTER_VERSION,
+      limits: LIMITS,
+      settings: DEFAULT_SETTINGS,
+    }),
+  )
   return table
 }
 
@@ -75,8 +83,8 @@ test('a passkey stays valid while the thread that writes its record is deschedul
   assert.ok(isValid('ada'))
 })
 
-test('slots beyond the first 65,536 never repeat a number that cluster version 4 used', () => {
-  const { store, apply, stage, commit, isValid } = setUp(4)
+test('slots beyond the first 65,536 never repeat a number of a slot that was reused until it retired', () => {
+  const { store, apply, stage, commit, isValid } = setUp()
   const passkey = { kind: 'passkey', name: 'reused', createdAtSeconds: 1, proposalId: 1 } as const
   const oldNumbers = new Set<number>()
   for (let generation = 1; generation <= 2050; generation++) {
@@ -84,13 +92,9 @@ test('slots beyond the first 65,536 never repeat a number that cluster version 4
     apply(addCredentialEntry({ ...passkey, initialSigningKeyBytes: new Uint8Array(64).fill(1) }))
     oldNumbers.add(findCredentialByName(store, 'passkey', 'reused')!.number)
   }
-  stage(1, ['early'])
-  commit(1)
-  assert.equal(isValid('early'), false)
-  apply(clusterVersionEntry(5, [0, 0, 0, 0]))
   stage(2, namesUpTo(65_540))
   commit(2)
-  assert.equal(findCredentialByNumber(store, 2050 << 16)?.name, 'reused')
+  assert.equal(oldNumbers.size, 2050)
   for (const name of namesUpTo(65_540).slice(-10)) {
     const { number } = findCredentialByName(store, 'passkey', name)!
     assert.deepEqual([oldNumbers.has(number), findCredentialByNumber(store, number)?.name], [false, name])
@@ -145,8 +149,8 @@ test('a backup has the hashes only on request, and a new import gives them back 
       for (const chunk of takeSnapshot(source.store).chunks())
         yield chunkWithoutSecrets(chunk, { keepCredentials })
     }
-    const parameters = { clusterVersion: 5, seed: 1, key: [5, 6, 7, 8] }
-    return tableOver(rehashTable(await loadTableFromChunks(chunks()), parameters))
+    const hashKey = [5, 6, 7, 8]
+    return tableOver(rehashTable(await loadTableFromChunks(chunks()), hashKey))
   }
   assert.equal((await restore(true)).isValid('ada'), true)
   const { store, stage, commit, isValid, waitForDiscard } = await restore(false)

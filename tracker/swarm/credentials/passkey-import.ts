@@ -3,7 +3,6 @@
 // by incrementing a counter. An import that fails or stalls is discarded in steps, so that no entry takes
 // long to apply. One import can be open at a time.
 
-import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import { CREDENTIAL_WORDS, CTRL_PASSKEY_IMPORT_OFFSET } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import type { PasskeyImportChange } from './credential-entry.ts'
@@ -100,7 +99,6 @@ export class PasskeyImporter {
   /** Applies an import entry. Call it within `changeCredentials`. */
   applyChange(change: PasskeyImportChange): void {
     const c = this.store.controlWords
-    if (this.store.clusterVersion < PRIVATE_SITE_MIN_VERSION) return
     const canOpen = c[OPEN_ID_OFFSET] === 0 && c[SLOTS_TO_DISCARD_OFFSET] === 0
     if (change.action === 'stage' && change.isFirst && canOpen) {
       c[OPEN_ID_OFFSET] = change.id

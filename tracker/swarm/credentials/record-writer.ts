@@ -1,7 +1,6 @@
 // Allocates, writes and frees the records of the credential table (credentials.ts), and keeps its indexes
 // (credential-index.ts) up to date. Only the state machine uses it. `k` is the word offset of a record.
 
-import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import {
   CREDENTIAL_WORDS,
   CTRL_ACCOUNTS_OFFSET,
@@ -37,13 +36,7 @@ const FREE_LIST_HEAD_OFFSET = CTRL_CREDENTIALS_OFFSET + 2
 export const CREDENTIAL_COUNT_OFFSET = CTRL_CREDENTIALS_OFFSET + 3
 /** The generation bits of a credential number, shifted down. A slot that reaches this value is retired. */
 const LAST_GENERATION = 0x7ff
-/** The last generation of a slot up to cluster version 4, where generations also used the group bits. */
-const LAST_GENERATION_OF_VERSION_4 = 0xffff
 const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
-
-/** Returns the maximum number of passkeys, client keys and tokens together at the cluster's version. */
-export const credentialCapacityOf = (store: Store): number =>
-  store.clusterVersion >= PRIVATE_SITE_MIN_VERSION ? MAX_CREDENTIALS : SLOTS_PER_GROUP
 
 /** Runs a change of the credential table. The table's revision is odd while it runs. */
 export function changeCredentials(store: Store, change: () => void): void {
@@ -71,9 +64,7 @@ function takeFreeSlot(store: Store): number {
   const c = store.controlWords
   const free = c[FREE_LIST_HEAD_OFFSET]! - 1
   if (free < 0)
-    return c[CREDENTIAL_HIGH_WATER_OFFSET]! < credentialCapacityOf(store)
-      ? c[CREDENTIAL_HIGH_WATER_OFFSET]!++
-      : -1
+    return c[CREDENTIAL_HIGH_WATER_OFFSET]! < MAX_CREDENTIALS ? c[CREDENTIAL_HIGH_WATER_OFFSET]!++ : -1
   c[FREE_LIST_HEAD_OFFSET] = store.credentialRecords[free * CREDENTIAL_WORDS + CREDENTIAL_NEXT_FREE_OFFSET]!
   return free
 }
@@ -83,19 +74,11 @@ function takeFreeSlot(store: Store): number {
  * retires the slot: a repeated number would make an old passkey valid again.
  */
 function nextNumberOfSlot(store: Store, slot: number): number {
-  const lastNumberOf = (of: number): number =>
-    store.credentialRecords[of * CREDENTIAL_WORDS + CREDENTIAL_NUMBER_OFFSET]!
-  const last = lastNumberOf(slot)
-  if (
-    store.clusterVersion >= PRIVATE_SITE_MIN_VERSION &&
-    ((last >>> 16) & LAST_GENERATION) === LAST_GENERATION
-  )
-    return 0
+  const last = store.credentialRecords[slot * CREDENTIAL_WORDS + CREDENTIAL_NUMBER_OFFSET]!
+  if (((last >>> 16) & LAST_GENERATION) === LAST_GENERATION) return 0
   if (last !== 0) return (last + SLOTS_PER_GROUP) | 0
   const group = Math.floor(slot / SLOTS_PER_GROUP)
   const position = slot % SLOTS_PER_GROUP
-  // The slot at this position of group 0 may have used this group's numbers up to cluster version 4.
-  if (group > 0 && lastNumberOf(position) >>> SLOT_GROUP_SHIFT >= group) return 0
   return (group << SLOT_GROUP_SHIFT) | SLOTS_PER_GROUP | position
 }
 
@@ -105,10 +88,8 @@ export function removeRecord(store: Store, k: number): void {
   const number = store.credentialRecords[k + CREDENTIAL_NUMBER_OFFSET]!
   const words = new Int32Array(CREDENTIAL_WORDS)
   words[CREDENTIAL_NUMBER_OFFSET] = number
-  if (number >>> 16 < LAST_GENERATION_OF_VERSION_4) {
-    words[CREDENTIAL_NEXT_FREE_OFFSET] = c[FREE_LIST_HEAD_OFFSET]!
-    c[FREE_LIST_HEAD_OFFSET] = k / CREDENTIAL_WORDS + 1
-  }
+  words[CREDENTIAL_NEXT_FREE_OFFSET] = c[FREE_LIST_HEAD_OFFSET]!
+  c[FREE_LIST_HEAD_OFFSET] = k / CREDENTIAL_WORDS + 1
   replaceRecord(store, k, words)
   c[CREDENTIAL_COUNT_OFFSET]!--
 }

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import {
   allocateTableBuffers,
   CTRL_LAST_BATCH_PER_MEMBER_OFFSET,
@@ -25,7 +26,14 @@ test("applies a member's batches only in sequence, also when the 32-bit batch nu
   })
   const clusterId = 'c'.repeat(32)
   log.apply(
-    bootstrapEntry({ clusterId, hashSeed: 5, idKey: [1, 2], limits, settings: DEFAULT_SETTINGS, level: 1 }),
+    bootstrapEntry({
+      clusterId,
+      hashKey: [1, 2, 3, 4],
+      idKey: [1, 2],
+      limits,
+      settings: DEFAULT_SETTINGS,
+      clusterVersion: MAX_CLUSTER_VERSION,
+    }),
   )
   const writer = new BatchWriter(1024)
   const apply = (number: number): void => {

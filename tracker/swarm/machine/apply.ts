@@ -22,7 +22,6 @@ import {
   CREDENTIAL_ENTRY_KIND,
   DENIED_NETWORKS_ENTRY_KIND,
   decodeJsonEntry,
-  type HashKey,
   HYBRID_PAIRS_ENTRY_KIND,
   isConfigEntry,
   LOG_ENTRY_HEADER_WORDS,
@@ -43,7 +42,6 @@ import {
 } from '../peers/socket-owners.ts'
 import { TableWriter } from '../peers/table.ts'
 import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
-import { rehashWithKeyedHash } from '../snapshot/rehash.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
 import { RestoreStaging } from '../snapshot/staging.ts'
 import { type AccessList, changeAccessList } from '../table/access.ts'
@@ -55,7 +53,6 @@ import {
   loggedRecordWordCount,
 } from '../table/change.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { KEYED_HASH_MIN_VERSION } from '../table/hashing.ts'
 import {
   CTRL_BOOTSTRAP_OFFSET,
   CTRL_CLUSTER_TIME_OFFSET,
@@ -73,14 +70,7 @@ import {
 } from '../table/layout.ts'
 import { changeDeniedNetworks } from '../table/networks.ts'
 import { publicationRecordWordCount } from '../table/publications.ts'
-import {
-  DEFAULT_SETTINGS,
-  readSettings,
-  type Settings,
-  validateSettings,
-  withUnsupportedSettingsReset,
-  writeSettings,
-} from '../table/settings.ts'
+import { readSettings, type Settings, validateSettings, writeSettings } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 
@@ -179,7 +169,7 @@ export class EntryApplier {
         this.applyBootstrap(decodeJsonEntry(w) as BootstrapRecord)
         break
       case CLUSTER_VERSION_ENTRY_KIND:
-        this.raiseClusterVersion(decodeJsonEntry(w) as { level: number; hashKey?: HashKey })
+        this.raiseClusterVersion((decodeJsonEntry(w) as { clusterVersion: number }).clusterVersion)
         break
       case CONNECTION_ID_KEY_ENTRY_KIND:
         this.applyConnectionIdKey((decodeJsonEntry(w) as { key: [number, number] }).key)
@@ -403,10 +393,7 @@ export class EntryApplier {
   }
 
   private applySettings(change: Partial<Settings>): void {
-    const next = withUnsupportedSettingsReset(this.store.clusterVersion, {
-      ...readSettings(this.store.controlWords),
-      ...change,
-    })
+    const next = { ...readSettings(this.store.controlWords), ...change }
     if (validateSettings(next) === null) writeSettings(this.store.controlWords, next)
   }
 
@@ -415,37 +402,25 @@ export class EntryApplier {
     if (c[CTRL_BOOTSTRAP_OFFSET + 6] !== 0) return
     for (let i = 0; i < 4; i++)
       c[CTRL_BOOTSTRAP_OFFSET + i] = Number.parseInt(bootstrap.clusterId.slice(i * 8, i * 8 + 8), 16)
-    c[CTRL_BOOTSTRAP_OFFSET + 5] = bootstrap.hashSeed
     c[CTRL_BOOTSTRAP_OFFSET + 6] = 1
-    if (bootstrap.level > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(bootstrap.level)
+    if (bootstrap.clusterVersion > MAX_CLUSTER_VERSION)
+      throw new ClusterVersionUnsupported(bootstrap.clusterVersion)
     if (bootstrap.shard !== undefined) this.shardApplier.bootstrapAsShard(bootstrap.shard)
     // Write the hash key first, because readers use it as soon as they see the cluster version.
-    if (bootstrap.hashKey !== undefined) c.set(bootstrap.hashKey, CTRL_HASH_KEY_OFFSET)
-    Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, bootstrap.level)
+    c.set(bootstrap.hashKey, CTRL_HASH_KEY_OFFSET)
+    Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, bootstrap.clusterVersion)
     c[CTRL_CONNECTION_ID_KEYS_OFFSET] = bootstrap.idKey[0]
     c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1] = bootstrap.idKey[1]
-    // A bootstrap entry from an older release lacks newer settings.
-    writeSettings(
-      c,
-      withUnsupportedSettingsReset(bootstrap.level, { ...DEFAULT_SETTINGS, ...bootstrap.settings }),
-    )
+    writeSettings(c, bootstrap.settings)
     this.store.hashing.reloadHashKey()
   }
 
   /** Raises the cluster version. Later entries are interpreted by the new version's rules. */
-  private raiseClusterVersion({
-    level: clusterVersion,
-    hashKey,
-  }: {
-    level: number
-    hashKey?: HashKey
-  }): void {
+  private raiseClusterVersion(clusterVersion: number): void {
     const c = this.store.controlWords
     if (clusterVersion <= c[CTRL_CLUSTER_VERSION_OFFSET]!) return
     if (clusterVersion > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(clusterVersion)
-    if (c[CTRL_CLUSTER_VERSION_OFFSET]! >= KEYED_HASH_MIN_VERSION)
-      Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, clusterVersion)
-    else rehashWithKeyedHash(this.tableWriter, clusterVersion, hashKey ?? [0, 0, 0, 0])
+    Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, clusterVersion)
   }
 
   /**

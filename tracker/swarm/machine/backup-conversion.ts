@@ -4,7 +4,7 @@
 
 import { CONNECTION_ID_KEY_STATE_WORDS } from '../credentials/connection-id.ts'
 import { withCredentialHashesZeroed } from '../credentials/issuer.ts'
-import type { BootstrapRecord } from '../entries/entry.ts'
+import type { BootstrapRecord, HashKey } from '../entries/entry.ts'
 import {
   encodeChunk,
   readTableLimitsOfSnapshot,
@@ -13,11 +13,13 @@ import {
   takeSnapshot,
   verifyAndDecodeChunk,
 } from '../snapshot/snapshot.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import {
   ALL_SIGNING_KEYS_WORDS,
   allocateTableBuffers,
   CONTROL_BLOCK_WORDS,
   CTRL_BOOTSTRAP_OFFSET,
+  CTRL_CLUSTER_VERSION_OFFSET,
   CTRL_CONNECTION_ID_KEYS_OFFSET,
   CTRL_HASH_KEY_OFFSET,
   CTRL_LAST_BATCH_PER_MEMBER_OFFSET,
@@ -26,7 +28,7 @@ import {
 } from '../table/layout.ts'
 import { bufferIndexOf, Store } from '../table/store.ts'
 import { initializeTable } from './apply.ts'
-import { copyTable, type HashParameters } from './copy.ts'
+import { copyTable } from './copy.ts'
 
 const CONTROL_BUFFER_INDEX = 0
 const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
@@ -55,8 +57,8 @@ export function chunkWithoutSecrets(chunk: Uint8Array, { keepCredentials = false
 }
 
 /**
- * Returns the chunk with a new cluster's ID (32 hex digits) and connection ID key, and without batch numbers.
- * Chunks other than the control block are returned unchanged.
+ * Returns the chunk with a new cluster's ID (32 hex digits), version and connection ID key, and without batch
+ * numbers. Chunks other than the control block are returned unchanged.
  */
 function withClusterIdentity(
   chunk: Uint8Array,
@@ -69,6 +71,7 @@ function withClusterIdentity(
       CTRL_CONNECTION_ID_KEYS_OFFSET,
       CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
     )
+    words[CTRL_CLUSTER_VERSION_OFFSET] = MAX_CLUSTER_VERSION
     words.set(idKey, CTRL_CONNECTION_ID_KEYS_OFFSET)
     words.fill(
       0,
@@ -89,17 +92,6 @@ function editControlChunk(chunk: Uint8Array, change: (words: Int32Array) => void
 }
 
 /**
- * Yields the chunks of the table rebuilt with the unkeyed hash of cluster version 1 under `seed`, which need
- * not be secret.
- */
-export async function* rehashSnapshotWithoutKey(
-  chunks: AsyncIterable<Uint8Array>,
-  seed: number,
-): AsyncGenerator<Uint8Array> {
-  yield* rehashSnapshot(chunks, { clusterVersion: 1, seed, key: [0, 0, 0, 0] })
-}
-
-/**
  * Builds a swarm table from snapshot chunks. If the hash key was removed from them, the table can be
  * iterated, but lookups by key do not work.
  */
@@ -117,57 +109,51 @@ export async function loadTableFromChunks(chunks: AsyncIterable<Uint8Array>): Pr
   return store
 }
 
-/** Yields the chunks of the table rebuilt with other hash parameters. */
+/** Yields the chunks of the table rebuilt with another hash key. */
 export async function* rehashSnapshot(
   chunks: AsyncIterable<Uint8Array>,
-  parameters: HashParameters,
+  hashKey: HashKey,
 ): AsyncGenerator<Uint8Array> {
-  yield* takeSnapshot(rehashTable(await loadTableFromChunks(chunks), parameters)).chunks()
+  yield* takeSnapshot(rehashTable(await loadTableFromChunks(chunks), hashKey)).chunks()
 }
 
 /**
- * Returns a copy of the table, rebuilt with other hash parameters. Only a table that never had swarms may get
+ * Returns a copy of the table, rebuilt with another hash key. Only a table that never had swarms may get
  * larger `limits`.
  */
-export function rehashTable(from: Store, parameters: HashParameters, limits = from.buffers.limits): Store {
+export function rehashTable(from: Store, hashKey: HashKey, limits = from.buffers.limits): Store {
   const to = new Store(allocateTableBuffers(limits, true))
   initializeTable(to)
-  copyTable(from, to, parameters)
+  copyTable(from, to, hashKey)
   return to
 }
 
 export type RestoredClusterIdentity = {
   readonly clusterId: string
+  readonly clusterVersion: number
   /** Derives the new cluster's bootstrap record from the one in the backup. */
   readonly convertBootstrapRecord: (original: unknown) => BootstrapRecord
   readonly convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
 }
 
 /**
- * Returns the identity of a new cluster that is bootstrapped from a backup at `clusterVersion`.
- * `words` must be eleven random words.
+ * Returns the identity of a new cluster that is bootstrapped from a backup, at the highest cluster version.
+ * `words` must be ten random words.
  */
-export function newRestoredClusterIdentity(
-  words: Int32Array,
-  clusterVersion: number,
-): RestoredClusterIdentity {
+export function newRestoredClusterIdentity(words: Int32Array): RestoredClusterIdentity {
   const hex = (word: number): string => (word >>> 0).toString(16).padStart(8, '0')
   const clusterId = [...words.subarray(0, 4)].map(hex).join('')
   const idKey = [words[4]!, words[5]!] as const
-  const hashSeed = words[6]!
-  const hashKey = [words[7]!, words[8]!, words[9]!, words[10]!] as const
+  const hashKey = [...words.subarray(6, 10)]
+  const clusterVersion = MAX_CLUSTER_VERSION
   return {
     clusterId,
+    clusterVersion,
     convertBootstrapRecord: (original) => {
       const { shard: _shard, ...unsharded } = original as BootstrapRecord
-      return { ...unsharded, clusterId, idKey, hashSeed, hashKey, level: clusterVersion }
+      return { ...unsharded, clusterId, idKey, hashKey, clusterVersion }
     },
-    convertChunks: (chunks) =>
-      snapshotWithNewClusterId(
-        rehashSnapshot(chunks, { clusterVersion, seed: hashSeed, key: hashKey }),
-        clusterId,
-        idKey,
-      ),
+    convertChunks: (chunks) => snapshotWithNewClusterId(rehashSnapshot(chunks, hashKey), clusterId, idKey),
   }
 }
 

@@ -4,6 +4,7 @@
 // table may be in use.
 
 import { copyCredentials } from '../credentials/issuer.ts'
+import type { HashKey } from '../entries/entry.ts'
 import { rebuildTagIndex, recountDualStackClients } from '../peers/dual-stack.ts'
 import { TableWriter } from '../peers/table.ts'
 import { addTorrentToIndex } from '../peers/torrent-index.ts'
@@ -18,7 +19,6 @@ import type { PeerSetPool } from '../table/family.ts'
 import {
   CONTROL_BLOCK_WORDS,
   CTRL_ACCESS_LISTS_OFFSET,
-  CTRL_BOOTSTRAP_OFFSET,
   CTRL_CLUSTER_TIME_OFFSET,
   CTRL_CLUSTER_VERSION_OFFSET,
   CTRL_COUNTERS_OFFSET,
@@ -47,15 +47,8 @@ import { changeDeniedNetworks, deniedNetworks, deniedNetworksStatus } from '../t
 import { copyPublication } from '../table/publications.ts'
 import type { Store } from '../table/store.ts'
 
-/** The cluster version, hash seed and hash key under which a table is rebuilt. */
-export type HashParameters = {
-  readonly clusterVersion: number
-  readonly seed: number
-  readonly key: readonly number[]
-}
-
 /** Copies `from` into `to`, which must have the same capacity and be initialized but otherwise empty. */
-export function copyTable(from: Store, to: Store, parameters: HashParameters): void {
+export function copyTable(from: Store, to: Store, hashKey: HashKey): void {
   const a = from.controlWords
   const b = to.controlWords
   const copy = (at: number, end: number): void => b.set(a.subarray(at, end), at)
@@ -64,9 +57,8 @@ export function copyTable(from: Store, to: Store, parameters: HashParameters): v
   copy(CTRL_COUNTERS_OFFSET, CTRL_DIRECTORY_FREE_LISTS_OFFSET)
   copy(CTRL_EXTRA_COUNTERS_OFFSET, CONTROL_BLOCK_WORDS)
   copy(CTRL_LAST_BATCH_PER_MEMBER_OFFSET, CTRL_HASH_KEY_OFFSET)
-  b[CTRL_BOOTSTRAP_OFFSET + 5] = parameters.seed
-  b.set(parameters.key, CTRL_HASH_KEY_OFFSET)
-  b[CTRL_CLUSTER_VERSION_OFFSET] = parameters.clusterVersion
+  b.set(hashKey, CTRL_HASH_KEY_OFFSET)
+  b[CTRL_CLUSTER_VERSION_OFFSET] = from.clusterVersion
   to.hashing.reloadHashKey()
   copyCredentials(from, to)
   new TableWriter(to).accounting.copyFrom(from)

@@ -26,10 +26,9 @@ const MIN_TORRENTS_CHECKED_PER_SWEEP = 4096
 const FULL_SWEEP_DURATION_MS = 60_000
 /**
  * When the table is nearly full, a torrent's only peer expires after this fraction of the normal peer
- * lifetime (twice the maximum announce interval). Applies from cluster version 2.
+ * lifetime (twice the maximum announce interval).
  */
 const SOLE_PEER_TTL_FRACTION_WHEN_FULL = 0.625
-const SOLE_PEER_EXPIRY_MIN_VERSION = 2
 
 /**
  * Removes peers that have not announced for twice the maximum interval, and WebSocket peers whose replica is
@@ -40,14 +39,11 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const c = store.controlWords
   const top = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
   expireWebPeerOwnerships(store)
-  table.accounting.closeStaleAccounts(stepMs, peerLifetimeInTimeBuckets(store))
+  table.accounting.closeStaleAccounts(stepMs)
   if (top === 0) return
   const share = Math.ceil((top * stepMs) / FULL_SWEEP_DURATION_MS)
   const life = peerLifetimeInTimeBuckets(store)
-  const soleLifetime =
-    store.clusterVersion >= SOLE_PEER_EXPIRY_MIN_VERSION && store.isNearlyFull
-      ? Math.ceil(life * SOLE_PEER_TTL_FRACTION_WHEN_FULL)
-      : life
+  const soleLifetime = store.isNearlyFull ? Math.ceil(life * SOLE_PEER_TTL_FRACTION_WHEN_FULL) : life
   let remaining = Math.min(top, Math.max(MIN_TORRENTS_CHECKED_PER_SWEEP, share))
   let removalsLeft = MAX_PEERS_REMOVED_PER_SWEEP
   let at = c[CTRL_EXPIRY_CURSOR_OFFSET]! % top

@@ -1,5 +1,5 @@
 // Finds the stored peers of a passkey's client, for the peer limit and for revocation
-// (tracker/swarm/accounting/accounting.ts). From cluster version 5 on, such a client has at most one entry
+// (tracker/swarm/accounting/accounting.ts). Such a client has at most one entry
 // per address family in a swarm, and its identity tag finds that entry.
 
 import type { EndpointMatch, PasskeyPeers } from '../accounting/accounting.ts'

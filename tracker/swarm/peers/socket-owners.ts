@@ -19,8 +19,6 @@ import {
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 
-/** First cluster version that stores WebSocket peers. */
-export const WEBSOCKET_MIN_VERSION = 3
 /**
  * A replica stops owning its WebSocket peers after this many milliseconds without committing a batch. A
  * replica with such peers sends a batch at least three times as often.

@@ -16,6 +16,7 @@ import {
   KIND_REMOVE_PEER,
   SEEDER_FLAG,
 } from '../table/change.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import {
   allocateTableBuffers,
   type TableLimits,
@@ -27,17 +28,17 @@ import { Store } from '../table/store.ts'
 
 const LIMITS: TableLimits = tableLimitsForMemory(64 << 20, false)
 
-function createBootstrappedTable(limits: TableLimits = LIMITS, ordered = true, level = 1) {
+function createBootstrappedTable(limits: TableLimits = LIMITS, ordered = true) {
   const store = new Store(allocateTableBuffers(limits, ordered))
   const apply = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   apply.apply(
     bootstrapEntry({
       clusterId: '0123456789abcdef0123456789abcdef',
-      hashSeed: 12345,
+      hashKey: [1, 2, 3, 4],
       idKey: [1, 2],
       limits,
       settings: { ...DEFAULT_SETTINGS, intervalSeconds: 1800, intervalMaxSeconds: 1800 },
-      level,
+      clusterVersion: MAX_CLUSTER_VERSION,
     }),
   )
   return { store, apply, announcer: new Announcer(store, 7) }
@@ -164,13 +165,11 @@ function assertMatchesModel(
 
 function runRandomChurn(
   seed: number,
-  level: number,
   o: { hashes: number; addresses: number; tags: number; v6: number; rounds: number },
 ) {
   const r = new Random(seed)
-  const w = createBootstrappedTable(LIMITS, true, level)
+  const w = createBootstrappedTable()
   const model = new SwarmReferenceModel()
-  model.clusterVersion = level
   const driver = new EntryBuilder()
   for (let round = 0; round < o.rounds; round++) {
     const changes = Array.from({ length: 200 }, () => randomChange(r, o))
@@ -200,12 +199,12 @@ function runRandomChurn(
 
 test('small swarms hold exactly the peers that joined and did not leave', () => {
   for (let seed = 1; seed <= 16; seed++)
-    runRandomChurn(seed, 1 + (seed % 2), { hashes: 40, addresses: 60, tags: 50, v6: 0.3, rounds: 20 })
+    runRandomChurn(seed, { hashes: 40, addresses: 60, tags: 50, v6: 0.3, rounds: 20 })
 })
 
 test('swarms grow to many pages and shrink back, and count dual-stack and moved clients correctly', () => {
   for (let seed = 1; seed <= 6; seed++)
-    runRandomChurn(seed, 1 + (seed % 2), { hashes: 2, addresses: 3000, tags: 1500, v6: 0.4, rounds: 60 })
+    runRandomChurn(seed, { hashes: 2, addresses: 3000, tags: 1500, v6: 0.4, rounds: 60 })
 })
 
 test('the table is empty after all peers have left, and new peers reuse the freed memory pages', () => {

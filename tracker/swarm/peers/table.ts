@@ -10,7 +10,6 @@ import { encodePeerRefresh, peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entr
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
-import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import {
@@ -73,13 +72,6 @@ const {
 /** How long an empty torrent is kept if it is published or has completed downloads, in milliseconds. */
 const EMPTY_TORRENT_TTL_MS = 86_400_000
 
-/**
- * From this cluster version on, a client that keeps its address and changes its port is recognized as the
- * same peer, like one that keeps its port and changes its address. An `event=stopped` from the new address or
- * port also removes the old entry.
- */
-const PORT_CHANGE_MIN_CLUSTER_VERSION = 2
-
 const TORRENTS_BUFFER_INDEX = bufferIndexOf('torrentRecords')
 
 export class TableWriter {
@@ -122,28 +114,25 @@ export class TableWriter {
       s.incrementCounter('peers_refused_by_passkey')
       return
     }
-    const isStored = this.storePeer(words, at, hash, guess)
-    if (passkeysEnabled && (isStored || s.clusterVersion >= PRIVATE_SITE_MIN_VERSION))
-      this.accounting.recordAnnounce(words, at, hash, false)
+    this.storePeer(words, at, hash, guess)
+    if (passkeysEnabled) this.accounting.recordAnnounce(words, at, hash, false)
   }
 
-  /** Stores the peer of a change record. Returns false if the table is full. */
-  private storePeer(words: Int32Array, at: number, hash: number, guess: number): boolean {
+  /** Stores the peer of a change record, unless the table is full. */
+  private storePeer(words: Int32Array, at: number, hash: number, guess: number): void {
     let k = this.store.findTorrentOffset(words, hash, guess)
     if (k < 0) k = this.createTorrent(words, hash)
     if (k < 0) {
       this.store.incrementCounter('torrents_refused_full')
-      return false
+      return
     }
     this.beginSwarmWrite(k)
-    const isStored = this.putPeer(k, words, at, hash)
-    if (!isStored) {
+    if (!this.putPeer(k, words, at, hash)) {
       this.store.incrementCounter('peers_refused_full')
       if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
     }
     this.endSwarmWrite(k)
     this.dropTorrentIfUnused(k)
-    return isStored
   }
 
   /**
@@ -288,21 +277,20 @@ export class TableWriter {
 
   /**
    * True if the stored peer `unit`, which has the announcing client's identity tag, is that client at its old
-   * endpoint. It must have the same port as `family.lookupKey` or, from cluster version 2 on, the same
+   * endpoint. It must have the same port as `family.lookupKey` or the same
    * address. A client with a passkey may change both. `word0` is the first word of its change record.
    */
   private isOldEndpointOfClient(family: PeerSetPool, unit: number, word0: number): boolean {
     return (
       this.isIdentifiedByPasskey(word0) ||
       hasSamePortAsLookupKey(family, unit) ||
-      (this.store.clusterVersion >= PORT_CHANGE_MIN_CLUSTER_VERSION &&
-        hasSameAddressAsLookupKey(family, unit))
+      hasSameAddressAsLookupKey(family, unit)
     )
   }
 
   /** True if the identity tag alone identifies the client of a change record, wherever it announces from. */
   private isIdentifiedByPasskey(word0: number): boolean {
-    return (word0 & change.HAS_PASSKEY_FLAG) !== 0 && this.store.clusterVersion >= PRIVATE_SITE_MIN_VERSION
+    return (word0 & change.HAS_PASSKEY_FLAG) !== 0
   }
 
   /** Removes the old entry of a client that has moved to the endpoint in `family.lookupKey`. */
@@ -368,7 +356,7 @@ export class TableWriter {
       known = true
       this.removeLeavingPeer(k, v6, seeder, unit)
     }
-    if (!known && s.clusterVersion >= PORT_CHANGE_MIN_CLUSTER_VERSION)
+    if (!known)
       this.removeStoppedPeerAtOldEndpoint(k, words[at]!, family, identityTagOfRecord(words, at, hash))
     this.dropTorrentIfUnused(k)
   }

@@ -8,8 +8,6 @@ import {
   CTRL_INDEX_SEQLOCK_OFFSET,
   CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
   CTRL_TORRENT_COUNT_OFFSET,
-  CTRL_TORRENT_HIGH_WATER_OFFSET,
-  TORRENT_IN_USE_OFFSET,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
 import { bufferIndexOf, type Store } from '../table/store.ts'
@@ -133,32 +131,4 @@ function deleteWithBackwardShift(store: Store, gap: number): void {
     }
   }
   writeIndexSlot(store, base + hole, 0)
-}
-
-/**
- * Builds a new index after the hash function has changed. Returns a function that installs it and runs
- * `whileLocked`, both under the index seqlock.
- */
-export function prepareRehashedIndex(store: Store): (whileLocked: () => void) => void {
-  const c = store.controlWords
-  const base = 2 ** c[CTRL_INDEX_LOG2_SIZE_OFFSET]!
-  const fresh = new Int32Array(base)
-  for (let number = 0; number < c[CTRL_TORRENT_HIGH_WATER_OFFSET]!; number++) {
-    if (store.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] !== 1) continue
-    let slot = store.hashInfoHash(store.torrentRecords, number * TORRENT_RECORD_WORDS) & (base - 1)
-    while (fresh[slot] !== 0) slot = (slot + 1) & (base - 1)
-    fresh[slot] = number + 1
-  }
-  return (whileLocked) => {
-    Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
-    // If a resize was in progress, clear the old table too.
-    const from = c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] === 0 ? base : 2 ** c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
-    if (store.cow.isSnapshotActive) store.cow.copyBeforeWrite(INDEX_BUFFER_NUMBER, from * 4, base * 8)
-    store.torrentIndex.fill(0, from, base)
-    store.torrentIndex.set(fresh, base)
-    c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] = 0
-    c[CTRL_INDEX_RESIZE_CURSOR_OFFSET] = 0
-    whileLocked()
-    Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
-  }
 }

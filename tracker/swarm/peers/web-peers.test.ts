@@ -10,6 +10,7 @@ import { MAX_OFFER_RECIPIENTS, WebAnnouncer, writeWebChangeRecord } from '../que
 import { SwarmReferenceModel } from '../reference-model.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { COMPLETED_EVENT_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../table/change.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
@@ -32,14 +33,14 @@ class WebPeerHarness {
   private timeMs = 0
 
   constructor() {
-    const bootstrap = { clusterId: '0123456789abcdef0123456789abcdef', hashSeed: 5, idKey: [1, 2] as const }
+    const bootstrap = { clusterId: '0123456789abcdef0123456789abcdef', idKey: [1, 2] as const }
     this.applier.apply(
       bootstrapEntry({
         ...bootstrap,
         hashKey: [1, 2, 3, 4],
         limits: LIMITS,
         settings: DEFAULT_SETTINGS,
-        level: 3,
+        clusterVersion: MAX_CLUSTER_VERSION,
       }),
     )
   }

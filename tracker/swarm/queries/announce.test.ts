@@ -1,6 +1,6 @@
 // Compares the classification of announces (change, refresh or no-op) with the reference model. Random
-// clients keep or change their keys, peer_ids, ports and seeding state, with and without peer details, at
-// cluster versions 1 and 2. Every resulting update is applied to both the table and the model.
+// clients keep or change their keys, peer_ids, ports and seeding state, with and without peer details.
+// Every resulting update is applied to both the table and the model.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -19,6 +19,7 @@ import {
   SEEDER_FLAG,
   STARTED_EVENT_FLAG,
 } from '../table/change.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { allocateTableBuffers, TIME_BUCKET_MS, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
@@ -45,18 +46,20 @@ class AnnounceHarness {
   private batchCount = 0
   private timeMs = 0
 
-  constructor(level: number, details: boolean) {
+  constructor(details: boolean) {
     const limits = tableLimitsForMemory(8 << 20, details)
     this.store = new Store(allocateTableBuffers(limits, true))
     this.applier = new EntryApplier(this.store, { onChangesApplied: () => {}, onBatch: () => {} })
     this.announcer = new Announcer(this.store, 1)
     const interval = { intervalSeconds: INTERVAL_SECONDS, intervalMaxSeconds: INTERVAL_SECONDS }
-    const bootstrap = { clusterId: '0'.repeat(32), hashSeed: 9, idKey: [1, 2], limits, level } as const
-    const key = level < 2 ? {} : { hashKey: [1, 2, 3, 4] as const }
-    this.applier.apply(
-      bootstrapEntry({ ...bootstrap, ...key, settings: { ...DEFAULT_SETTINGS, ...interval } }),
-    )
-    this.model.clusterVersion = level
+    const bootstrap = {
+      clusterId: '0'.repeat(32),
+      hashKey: [1, 2, 3, 4],
+      idKey: [1, 2],
+      limits,
+      clusterVersion: MAX_CLUSTER_VERSION,
+    } as const
+    this.applier.apply(bootstrapEntry({ ...bootstrap, settings: { ...DEFAULT_SETTINGS, ...interval } }))
   }
 
   /** Advances cluster time by two seconds per entry and expires inactive peers in the model. */
@@ -165,7 +168,7 @@ test('random announces need a Raft commit exactly when the reference model says 
   for (let seed = 1; seed <= 12; seed++) {
     const r = new Random(seed)
     const details = seed % 3 === 0
-    const world = new AnnounceHarness(1 + (seed % 2), details)
+    const world = new AnnounceHarness(details)
     const clients = Array.from({ length: 14 }, () => randomClient(r))
     for (let step = 0; step < 600; step++) {
       const c = r.pick(clients)

@@ -9,7 +9,6 @@ import { identityTagOf } from '../peers/dual-stack.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
-import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
@@ -158,7 +157,7 @@ export class Announcer {
   needsCommitWithoutPort(words: Int32Array, at: number): boolean {
     const word0 = words[at]!
     if ((word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return true
-    if ((word0 & HAS_PASSKEY_FLAG) === 0 || this.store.clusterVersion < PRIVATE_SITE_MIN_VERSION) return false
+    if ((word0 & HAS_PASSKEY_FLAG) === 0) return false
     const hash = at + CHANGE_INFO_HASH_OFFSET
     return hasAnnounceEvent(word0) || readDownloadedBytes(words, hash) + readUploadedBytes(words, hash) > 0
   }

@@ -6,6 +6,7 @@ import { Worker } from 'node:worker_threads'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../table/change.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { allocateTableBuffers, type StoreBuffers, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
@@ -51,11 +52,11 @@ async function raceReaderAgainstWriter(ordered: boolean): Promise<void> {
   apply.apply(
     bootstrapEntry({
       clusterId: '0'.repeat(32),
-      hashSeed: 1,
+      hashKey: [1, 2, 3, 4],
       idKey,
       limits,
       settings: DEFAULT_SETTINGS,
-      level: 1,
+      clusterVersion: MAX_CLUSTER_VERSION,
     }),
   )
   const stop = new SharedArrayBuffer(4)

@@ -25,6 +25,7 @@ import {
   KIND_REMOVE_PEER,
   SEEDER_FLAG,
 } from '../table/change.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import {
   allocateTableBuffers,
   type TableLimits,
@@ -79,7 +80,12 @@ class RestoreHarness {
     this.members = Array.from({ length: members }, () => new Member(limits))
     this.timeMs = 0
     const hashKey = [seed, 2, 3, 4] as const
-    const bootstrap = { clusterId: 'a'.repeat(32), hashSeed: seed, hashKey, idKey: [1, 2] as const, level: 3 }
+    const bootstrap = {
+      clusterId: 'a'.repeat(32),
+      hashKey,
+      idKey: [1, 2] as const,
+      clusterVersion: MAX_CLUSTER_VERSION,
+    }
     this.applyEntry(
       bootstrapEntry({ ...bootstrap, limits, settings: { ...DEFAULT_SETTINGS, intervalMaxSeconds: 3600 } }),
     )

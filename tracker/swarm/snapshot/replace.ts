@@ -41,8 +41,6 @@ import {
   wordsPerPeer,
 } from './restore-chunks.ts'
 
-/** First cluster version that supports restoring into a running cluster. */
-export const RESTORE_MIN_VERSION = 3
 /**
  * A backup is restored in one pass if the current and the restored peers together fill at most this fraction
  * of the capacity. Otherwise the swarms that shrink are restored in a first pass.

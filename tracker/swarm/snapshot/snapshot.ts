@@ -275,11 +275,11 @@ export class SnapshotRestorer {
    */
   private restoreControlBlock(data: Uint8Array): void {
     const words = new Int32Array(Uint8Array.from(data).buffer)
-    const level = words[CTRL_CLUSTER_VERSION_OFFSET]!
+    const clusterVersion = words[CTRL_CLUSTER_VERSION_OFFSET]!
     words[CTRL_CLUSTER_VERSION_OFFSET] = 0
     this.store.controlWords.set(words.subarray(0, CTRL_SHARD_SEQLOCK_OFFSET))
     Atomics.store(this.store.controlWords, CTRL_SHARD_SEQLOCK_OFFSET, words[CTRL_SHARD_SEQLOCK_OFFSET] ?? 0)
-    Atomics.store(this.store.controlWords, CTRL_CLUSTER_VERSION_OFFSET, level)
+    Atomics.store(this.store.controlWords, CTRL_CLUSTER_VERSION_OFFSET, clusterVersion)
   }
 
   private checkManifestAndClearTable(manifest: Manifest): void {

@@ -115,17 +115,6 @@ function countEntriesKeptByOperation(store: Store, list: AccessList, operation: 
 }
 
 /**
- * Rebuilds the access table after the hash function has changed. `whileLocked` runs before the seqlock is
- * released and activates the new hash function.
- */
-export function rehashAccessTable(store: Store, whileLocked: () => void): void {
-  Atomics.add(store.controlWords, SEQLOCK_OFFSET, 1)
-  if (store.controlWords[USED_SLOT_COUNT_OFFSET] !== 0) rebuildAccessTable(store, 0)
-  whileLocked()
-  Atomics.add(store.controlWords, SEQLOCK_OFFSET, 1)
-}
-
-/**
  * Rebuilds the access hash table without the entries that are on no list. `without` is a list to empty, or 0
  * for none.
  */

@@ -28,7 +28,7 @@ export const KIND_PUT_PEER = 1
 export const KIND_REMOVE_PEER = 2
 /**
  * Change record kind that removes all WebSocket peers of the member that proposed the batch. Only word 0 of
- * the record is used. Requires cluster version 3.
+ * the record is used.
  */
 export const KIND_REMOVE_MEMBER_WEB_PEERS = 3
 
@@ -47,12 +47,12 @@ export const HAS_PEER_DETAILS_FLAG = 64
 export const STARTED_EVENT_FLAG = 128
 /**
  * Change record flag: the peer is a WebSocket client. It has no address and is connected to the cluster
- * member that proposed the change. Requires cluster version 3.
+ * member that proposed the change.
  */
 export const WEBSOCKET_PEER_FLAG = 256
 /**
  * Change record flag: the announce has a passkey, to which its traffic is accounted. Such a record also has
- * the peer details. Requires cluster version 4.
+ * the peer details.
  */
 export const HAS_PASSKEY_FLAG = 512
 

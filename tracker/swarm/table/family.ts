@@ -290,49 +290,6 @@ export class PeerSetPool {
     set[at + 1] = 0
   }
 
-  /**
-   * Rebuilds a set after the hash function has changed. The two words that describe the set are updated last,
-   * so concurrent readers always see the right size. Returns the number of units (peers or tags) that did not
-   * fit.
-   */
-  rehashSet(set: Int32Array, at: number): number {
-    const size = peerSetSizeOf(set[at + 1]!)
-    if (peerSetLayoutOf(set[at + 1]!) <= WHOLE_PAGE_SIZE_CLASS) return 0
-    const { unitUint16s, peerDetailWords, uint16sPerUnit } = this
-    const kept = new Uint16Array(size * uint16sPerUnit)
-    const savedDetails = new Int32Array(peerDetailWords.length > 0 ? size * PEER_DETAIL_WORDS : 0)
-    let n = 0
-    this.forEachUnit(set, at, (unit) => {
-      kept.set(unitUint16s.subarray(unit * uint16sPerUnit, (unit + 1) * uint16sPerUnit), n * uint16sPerUnit)
-      if (peerDetailWords.length > 0)
-        savedDetails.set(
-          peerDetailWords.subarray(unit * PEER_DETAIL_WORDS, (unit + 1) * PEER_DETAIL_WORDS),
-          n * PEER_DETAIL_WORDS,
-        )
-      n++
-    })
-    const now = Int32Array.of(set[at]!, set[at + 1]!)
-    this.clearSet(now, 0)
-    let lost = 0
-    for (let i = 0; i < n; i++) {
-      for (let j = 0; j < this.uint16sPerKey; j++) this.lookupKey[j] = kept[i * uint16sPerUnit + j]!
-      const unit = this.insertLookupKey(now, 0)
-      if (unit < 0) {
-        lost++
-        continue
-      }
-      unitUint16s.set(kept.subarray(i * uint16sPerUnit, (i + 1) * uint16sPerUnit), unit * uint16sPerUnit)
-      if (peerDetailWords.length > 0)
-        peerDetailWords.set(
-          savedDetails.subarray(i * PEER_DETAIL_WORDS, (i + 1) * PEER_DETAIL_WORDS),
-          unit * PEER_DETAIL_WORDS,
-        )
-    }
-    set[at] = now[0]!
-    set[at + 1] = now[1]!
-    return lost
-  }
-
   /** Visits every unit (peer or tag) of a set in a deterministic order. The set must not change meanwhile. */
   forEachUnit(set: Int32Array, at: number, visit: (unit: number) => void): void {
     const form = peerSetLayoutOf(set[at + 1]!)

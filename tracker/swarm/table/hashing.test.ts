@@ -1,5 +1,5 @@
 // Tests resistance to hash flooding: adversarial key patterns spread like random keys in every structure.
-// Also tests that rehashing for a new cluster version loses no peer, count or list entry.
+// Also tests that rehashing for a backup loses no peer, count or list entry.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,19 +13,18 @@ import {
   type HashKey,
 } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { rehashSnapshot, rehashSnapshotWithoutKey } from '../machine/backup-conversion.ts'
+import { rehashSnapshot } from '../machine/backup-conversion.ts'
 import { Announcer } from '../queries/announce.ts'
-import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { DENY_LIST, isTorrentAllowed } from './access.ts'
 import { IPV6_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
+import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
 import { peerSetLayoutOf, peerSetSizeOf } from './family.ts'
 import { mixWordIntoHash } from './hashing.ts'
 import {
   allocateTableBuffers,
   CTRL_INDEX_LOG2_SIZE_OFFSET,
-  CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
   IPV4_LEECHER_SET_OFFSET,
-  TORRENT_IN_USE_OFFSET,
   TORRENT_RECORD_WORDS,
   tableLimitsForMemory,
 } from './layout.ts'
@@ -51,21 +50,11 @@ class HashingHarness {
   readonly announcer = new Announcer(this.store, 5)
   lastBatchNumber = 0
 
-  constructor(level: number, key: HashKey = HASH_KEY) {
-    const { store: _, ...bootstrap } = {
-      store: 0,
-      clusterId: 'c'.repeat(32),
-      hashSeed: HASH_SEED,
-      idKey: [1, 2] as const,
-    }
+  constructor(hashKey: HashKey = HASH_KEY) {
+    const settings = { ...DEFAULT_SETTINGS, allowPrivate: 'on' } as const
+    const identity = { clusterId: 'c'.repeat(32), hashKey, idKey: [1, 2] } as const
     this.applier.apply(
-      bootstrapEntry({
-        ...bootstrap,
-        limits: LIMITS,
-        settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on' },
-        level,
-        ...(level < 2 ? {} : { hashKey: key }),
-      }),
+      bootstrapEntry({ ...identity, limits: LIMITS, settings, clusterVersion: MAX_CLUSTER_VERSION - 1 }),
     )
   }
 
@@ -149,10 +138,10 @@ class HashingHarness {
 }
 
 /**
- * Yields 32-bit words whose hashes collide in the low bits under the weak hash of cluster version 1. It uses
+ * Yields 32-bit words whose hashes collide in the low bits under a weak hash. It uses
  * brute force, as an attacker who knows the seed would.
  */
-function* wordsCollidingInLegacyHash(bits: number): Generator<number> {
+function* wordsCollidingInWeakHash(bits: number): Generator<number> {
   for (let word = 0; ; word++)
     if ((mixWordIntoHash(mixWordIntoHash(HASH_SEED, 7), word) & (2 ** bits - 1)) === 0) yield word
 }
@@ -172,17 +161,17 @@ const INFO_HASH_PATTERNS: Readonly<Record<string, (i: number) => number[]>> = {
   'counters in the third word': (i) => [0, 0, i, 0, 0],
   'random bytes': () => Array.from({ length: 5 }, () => random.nextUint32() | 0),
 }
-const nextLegacyCollidingInfoHash = (() => {
-  const words = wordsCollidingInLegacyHash(12)
+const nextWeakCollidingInfoHash = (() => {
+  const words = wordsCollidingInWeakHash(12)
   return (): number[] => [7, words.next().value as number, 0, 0, 0]
 })()
 
 test('finds info_hashes of any pattern within a few probes', () => {
   for (const [name, family] of [
     ...Object.entries(INFO_HASH_PATTERNS),
-    ['keys that collide under the old hash', nextLegacyCollidingInfoHash] as const,
+    ['keys that collide under a weak hash', nextWeakCollidingInfoHash] as const,
   ]) {
-    const world = new HashingHarness(2)
+    const world = new HashingHarness()
     world.applyChanges(
       Array.from({ length: KEYS_PER_PATTERN }, (_, i) => ({
         infoHashWords: family(i),
@@ -208,11 +197,11 @@ test("spreads peers evenly over a swarm's hash buckets for any pattern of addres
     'ports of one address': (i) => ({ addressWords: [0x05060708], port: i + 1 }),
     'consecutive addresses': (i) => ({ addressWords: [0x00000005 | (i << 8)], port: 6881 }),
     'one /64': (i) => ({ addressWords: [0x00000120, 0, i, i << 16], port: 6881 }),
-    'keys that collide under the old hash': () =>
+    'keys that collide under a weak hash': () =>
       words.next().value as { addressWords: number[]; port: number },
   }
   for (const [name, family] of Object.entries(families)) {
-    const world = new HashingHarness(2)
+    const world = new HashingHarness()
     world.applyChanges(Array.from({ length: KEYS_PER_PATTERN }, (_, i) => ({ infoHashWords, ...family(i) })))
     // At 64 peers per leaf, 4,000 random keys need a depth of 7 or 8, occasionally one more.
     const depth = name === 'one /64' ? 0 : world.leecherDirectoryDepth(infoHashWords)
@@ -223,7 +212,7 @@ test("spreads peers evenly over a swarm's hash buckets for any pattern of addres
 
 test('finds access list entries of any pattern within a few probes', () => {
   for (const [name, family] of Object.entries(INFO_HASH_PATTERNS)) {
-    const world = new HashingHarness(2)
+    const world = new HashingHarness()
     const hashes = Array.from({ length: KEYS_PER_PATTERN }, (_, i) => family(i))
     world.applier.apply(
       accessListChangeEntry(DENY_LIST, 'replace', 1, new Uint8Array(Int32Array.from(hashes.flat()).buffer)),
@@ -245,81 +234,19 @@ test('finds access list entries of any pattern within a few probes', () => {
   }
 })
 
-test('raising the cluster version keeps all peers, counts and lists, with identical bytes on all members', () => {
-  const rng = new Random(11)
-  const worlds = [new HashingHarness(1), new HashingHarness(1)]
-  const hashes = Array.from({ length: 40 }, (_, i) => [1, 2, 3, 4, i])
-  const peers: Peer[] = []
-  for (let i = 0; i < 6000; i++) {
-    const v6 = rng.chance(0.2)
-    peers.push({
-      infoHashWords: hashes[rng.chance(0.7) ? i % 3 : rng.below(40)]!,
-      addressWords: v6 ? [0x00000120, 0, 0, i] : [0x00000005 | (i << 8)],
-      port: 1 + rng.below(60_000),
-      seeder: rng.chance(0.3),
-      identityTag: rng.chance(0.5) ? 1 + rng.below(3000) : 0,
-    })
-  }
-  const forbidden = [77, 1, 2, 3, 4]
-  for (const w of worlds) {
-    w.applyChanges(peers)
-    w.applyChanges(peers.slice(0, 500), KIND_REMOVE_PEER)
-    w.applier.apply(
-      accessListChangeEntry(DENY_LIST, 'replace', 1, new Uint8Array(Int32Array.from(forbidden).buffer)),
-    )
-  }
-  const before = hashes.map((hash) => worlds[0]!.announceResponse(hash))
-  const [one, two] = worlds as [HashingHarness, HashingHarness]
-  // Raise the cluster version while a snapshot of the first table is being read, and while a second `Store`
-  // that was opened earlier reads the same memory.
-  const reader = new HashingHarness(1)
-  const view = new Store(one.store.buffers)
-  assert.ok(view.findTorrentOffset(Int32Array.from(hashes[0]!), 0) >= 0)
-  const was = tableChecksum(one.store)
-  const taken = takeSnapshot(one.store)
-  for (const w of worlds) w.applier.apply(clusterVersionEntry(2, HASH_KEY))
-  const restorer = new SnapshotRestorer(reader.store)
-  for (const chunk of taken.chunks()) restorer.addChunk(Uint8Array.from(chunk))
-  restorer.finish()
-  assert.equal(tableChecksum(reader.store), was, 'a snapshot reflects the state at its start')
-  assert.equal(tableChecksum(one.store), tableChecksum(two.store))
-  assert.equal(one.store.clusterVersion, 2)
-  assert.equal(one.store.controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET], 0)
-  assert.deepEqual(
-    hashes.map((hash) => one.announceResponse(hash)),
-    before,
+test('the cluster version only rises, up to the supported maximum, and lookups keep working', () => {
+  const world = new HashingHarness()
+  const infoHashWords = [1, 2, 3, 4, 5]
+  world.applyChanges([{ infoHashWords, addressWords: [0x05060708], port: 1 }])
+  const before = world.announceResponse(infoHashWords)
+  world.applier.apply(clusterVersionEntry(MAX_CLUSTER_VERSION))
+  world.applier.apply(clusterVersionEntry(MAX_CLUSTER_VERSION - 1))
+  assert.throws(
+    () => world.applier.apply(clusterVersionEntry(MAX_CLUSTER_VERSION + 1)),
+    /supports cluster versions up to/,
   )
-  assert.deepEqual(
-    hashes.map((hash) => reader.announceResponse(hash)),
-    before,
-  )
-  for (const hash of hashes)
-    assert.equal(
-      view.findTorrentOffset(Int32Array.from(hash), 0),
-      one.store.findTorrentOffset(Int32Array.from(hash), 0),
-    )
-  assert.ok(!isTorrentAllowed(view, Int32Array.from(forbidden), 0))
-  assert.ok(isTorrentAllowed(view, Int32Array.from(hashes[0]!), 0))
-  // Also raise the cluster version of the table that was restored from the snapshot. All three tables must
-  // then apply further peer changes identically.
-  reader.lastBatchNumber = one.lastBatchNumber
-  reader.applier.apply(clusterVersionEntry(2, HASH_KEY))
-  for (const w of [one, two, reader]) {
-    w.applyChanges(peers.slice(400, 3000).map((p) => ({ ...p, seeder: !(p.seeder ?? false) })))
-    w.applyChanges(peers.slice(1000), KIND_REMOVE_PEER)
-  }
-  assert.equal(tableChecksum(one.store), tableChecksum(two.store))
-  assert.equal(tableChecksum(one.store), tableChecksum(reader.store))
-  const left = one.store
-  for (
-    let k = 0;
-    k < left.torrentRecords.length && left.torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1;
-    k += TORRENT_RECORD_WORDS
-  )
-    assert.ok(left.seederCountOf(k) >= 0 && left.leecherCountOf(k) >= 0)
-  one.applyChanges(peers, KIND_REMOVE_PEER)
-  assert.equal(one.store.peerCount, 0)
-  assert.equal(one.store.identityTags.storedPeerOrTagCount, 0)
+  assert.equal(world.store.clusterVersion, MAX_CLUSTER_VERSION)
+  assert.equal(world.announceResponse(infoHashWords), before)
 })
 
 test('two tables with the same contents and different hash keys produce identical backups', async () => {
@@ -336,22 +263,18 @@ test('two tables with the same contents and different hash keys produce identica
   )
   const files: Buffer[] = []
   for (const key of [HASH_KEY, [5, 6, 7, 8] as const]) {
-    const world = new HashingHarness(2, key)
+    const world = new HashingHarness(key)
     world.applyChanges(peers)
     world.applyChanges(peers.slice(2900, 3100), KIND_REMOVE_PEER)
     world.applier.apply(accessListChangeEntry(DENY_LIST, 'replace', 1, list))
     const chunks: Uint8Array[] = []
-    for await (const chunk of rehashSnapshotWithoutKey(toAsyncChunks(takeSnapshot(world.store).chunks()), 77))
+    for await (const chunk of rehashSnapshot(toAsyncChunks(takeSnapshot(world.store).chunks()), [7, 7, 7, 7]))
       chunks.push(Uint8Array.from(chunk))
     files.push(Buffer.concat(chunks))
     // A table restored from the backup has all the data.
-    const again = new HashingHarness(1)
+    const again = new HashingHarness()
     const restorer = new SnapshotRestorer(again.store)
-    for await (const chunk of rehashSnapshot(toAsyncChunks(chunks), {
-      clusterVersion: 2,
-      seed: 1,
-      key: [4, 3, 2, 1],
-    }))
+    for await (const chunk of rehashSnapshot(toAsyncChunks(chunks), [4, 3, 2, 1]))
       restorer.addChunk(Uint8Array.from(chunk))
     restorer.finish()
     for (const { infoHashWords } of peers)

@@ -1,18 +1,10 @@
-// Hash functions of the swarm table, whose keys are chosen by untrusted clients. From cluster version 2 on,
-// this is HalfSipHash-1-3 (Aumasson and Bernstein) with a 128-bit key, so collisions cannot be constructed
-// without the cluster's secret. The length word is omitted, because all inputs of one table have the same
-// length. Cluster version 1 uses the weaker hash of release 0.1.0. tracker/swarm/snapshot/rehash.ts rebuilds
-// the tables when the function changes.
+// Hash functions of the swarm table, whose keys are chosen by untrusted clients. They are HalfSipHash-1-3
+// (Aumasson and Bernstein) with a 128-bit key, so collisions cannot be constructed without the cluster's
+// secret. The length word is omitted, because all inputs of one table have the same length.
 
-import { CTRL_BOOTSTRAP_OFFSET, CTRL_CLUSTER_VERSION_OFFSET, CTRL_HASH_KEY_OFFSET } from './layout.ts'
+import { CTRL_CLUSTER_VERSION_OFFSET, CTRL_HASH_KEY_OFFSET } from './layout.ts'
 
-/** First cluster version that uses the keyed hash. */
-export const KEYED_HASH_MIN_VERSION = 2
-
-/**
- * Mixes one word into the hash `h`. This is the weak hash function of cluster version 1, which starts from
- * the cluster's seed.
- */
+/** Mixes one word into the hash `h`. It is fast, but does not resist chosen collisions. */
 export const mixWordIntoHash = (h: number, word: number): number => {
   let x = Math.imul(h ^ word, 0x85ebca6b)
   x = Math.imul(x ^ (x >>> 15), 0xc2b2ae35)
@@ -26,8 +18,6 @@ export class Hashing {
    * loaded.
    */
   private clusterVersion = -1
-  private usesKeyedHash = false
-  private legacyHashSeed = 0
   private sipKey0 = 0
   private sipKey1 = 0
   private sipKey2 = 0
@@ -50,28 +40,13 @@ export class Hashing {
 
   /**
    * Reloads the cluster version and the hash key from shared memory. This object may have been created before
-   * bootstrap or before the cluster version was raised.
+   * bootstrap, which stores the key and then the version.
    */
   reloadHashKey(): void {
     const c = this.controlWords
     this.clusterVersion = c[CTRL_CLUSTER_VERSION_OFFSET]!
-    this.usesKeyedHash = this.clusterVersion >= KEYED_HASH_MIN_VERSION
-    this.legacyHashSeed = c[CTRL_BOOTSTRAP_OFFSET + 5]!
-    this.readKey()
     this.cachedPeerPort = -1
     this.cachedIdentityTag = 0
-  }
-
-  /**
-   * Switches the replica thread to the keyed hash during a rehash, while other threads still use the old one.
-   */
-  switchToKeyedHash(): void {
-    this.reloadHashKey()
-    this.usesKeyedHash = true
-  }
-
-  private readKey(): void {
-    const c = this.controlWords
     this.sipKey0 = c[CTRL_HASH_KEY_OFFSET]!
     this.sipKey1 = c[CTRL_HASH_KEY_OFFSET + 1]!
     this.sipKey2 = c[CTRL_HASH_KEY_OFFSET + 2]!
@@ -81,18 +56,12 @@ export class Hashing {
   /** Hashes the info_hash at words[at]. */
   hashInfoHash(words: Int32Array, at: number): number {
     if (this.clusterVersion !== this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]) this.reloadHashKey()
-    if (!this.usesKeyedHash)
-      return mixWordIntoHash(mixWordIntoHash(this.legacyHashSeed, words[at]!), words[at + 1]!)
     return this.hashFiveWords(words, at)
   }
 
   /** Hashes an IPv4 peer to an unsigned 32-bit number. */
   hashIpv4Peer(address: number, port: number): number {
     if (this.clusterVersion !== this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]) this.reloadHashKey()
-    if (!this.usesKeyedHash) {
-      const h = mixWordIntoHash(mixWordIntoHash(this.legacyHashSeed, address), port)
-      return (h ^ (h >>> 16)) >>> 0
-    }
     if (address !== this.cachedPeerAddress || port !== this.cachedPeerPort) {
       this.scratch[0] = this.cachedPeerAddress = address
       this.scratch[1] = this.cachedPeerPort = port
@@ -107,7 +76,7 @@ export class Hashing {
     if (length === 3) return this.hashIpv4Peer(head, units[at + 2]!)
     if (this.clusterVersion !== this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]) this.reloadHashKey()
     const { scratch: words } = this
-    if (length === 2 && head !== 0 && this.usesKeyedHash) {
+    if (length === 2 && head !== 0) {
       if (head !== this.cachedIdentityTag) {
         words[0] = this.cachedIdentityTag = head
         this.cachedIdentityTagHash = this.halfSipHash(words, 0, 1)
@@ -119,13 +88,10 @@ export class Hashing {
       const high = 2 * i + 1 < length ? units[at + 2 * i + 1]! : 0
       words[i] = units[at + 2 * i]! | (high << 16)
     }
-    if (this.usesKeyedHash) return this.halfSipHash(words, 0, n) >>> 0
-    let h = this.legacyHashSeed
-    for (let i = 0; i < n; i++) h = mixWordIntoHash(h, words[i]!)
-    return (h ^ (h >>> 16)) >>> 0
+    return this.halfSipHash(words, 0, n) >>> 0
   }
 
-  /** Hashes `n` words starting at words[at]. Requires a cluster version with the keyed hash. */
+  /** Hashes `n` words starting at words[at]. */
   hashWords(words: Int32Array, at: number, n: number): number {
     if (this.clusterVersion !== this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]) this.reloadHashKey()
     return this.halfSipHash(words, at, n)

@@ -188,10 +188,10 @@ export const ALLOCATOR_PARTIAL_PAGES_OFFSET = 4
 export const CTRL_LAST_BATCH_PER_MEMBER_OFFSET = 256
 export const MAX_BATCH_TRACKED_MEMBERS = 64
 /**
- * Bootstrap data: the cluster ID in words 0-3, the hash seed in word 5, and a bootstrapped flag in word 6.
+ * Bootstrap data: the cluster ID in words 0-3, and a bootstrapped flag in word 6.
  */
 export const CTRL_BOOTSTRAP_OFFSET = 512
-/** The secret hash key, from cluster version 2 on: 4 words. */
+/** The secret hash key: 4 words. */
 export const CTRL_HASH_KEY_OFFSET = 520
 /**
  * Offset of the table of replicas that hold the connections of WebSocket peers
@@ -247,7 +247,7 @@ const CTRL_HYBRID_PAIRS_OFFSET = 760
 export const CONTROL_BLOCK_WORDS = 1024
 
 /**
- * The state of a shard (tracker/shard/) follows, from cluster version 6 on. It is all zero in a cluster that
+ * The state of a shard (tracker/shard/) follows. It is all zero in a cluster that
  * is not sharded. Snapshots include it, but backups do not.
  */
 export const CTRL_IS_SHARDED_OFFSET = 1024
@@ -283,18 +283,15 @@ export type TableLimits = {
   /** Maximum number of entries in both access lists together. */
   readonly access: number
   /**
-   * Number of 64-byte blocks for published torrent metadata. Absent in clusters that were bootstrapped before
-   * that feature existed; see `publicationBlockCapacity`.
+   * Number of 64-byte blocks for published torrent metadata. A backup of release 0.5.0 may lack it; see
+   * `publicationBlockCapacity`.
    */
   readonly publications?: number
   /** If true, stores peer_id, key and transfer totals for each peer, which takes 48 more bytes. */
   readonly details: boolean
 }
 
-/**
- * Maximum number of stored IPv4 peers, IPv6 peers or tags. Clusters bootstrapped by release 0.4.0 or older
- * have at most 2^25 of each.
- */
+/** Maximum number of stored IPv4 peers, IPv6 peers or tags. */
 const MAX_PEERS_OR_TAGS_PER_POOL = 1 << 27
 
 export type StoreBuffers = {
@@ -344,19 +341,15 @@ export const SEEDERS_BEFORE_WRITE_OFFSET = 0
 export const LEECHERS_BEFORE_WRITE_OFFSET = 1
 export const COMPLETED_BEFORE_WRITE_OFFSET = 2
 
-/** Maximum number of passkeys, client keys and tokens together, from cluster version 5 on. */
+/** Maximum number of passkeys, client keys and tokens together. */
 export const MAX_CREDENTIALS = 1_100_000
 /** Number of hash chains in each of the two credential indexes, and the total size of one index. */
 export const CREDENTIAL_INDEX_BUCKETS = 1 << 21
 export const CREDENTIAL_INDEX_WORDS = CREDENTIAL_INDEX_BUCKETS + MAX_CREDENTIALS
 export const CREDENTIAL_WORDS = 32
 export const ACCOUNT_WORDS = 16
-/**
- * Number of slots that remember recently announced byte totals, so that a hybrid torrent (BEP 52) is not
- * accounted twice. Each slot holds a hash of the totals, the torrent and the time.
- */
-export const RECENT_TRAFFIC_REPORT_SLOTS = 4096
-export const RECENT_TRAFFIC_REPORT_WORDS = 4
+/** Unused words before the first account. Backups of release 0.5.0 have this layout. */
+const RESERVED_ACCOUNT_WORDS = 16_384
 /** Maximum number of denied networks. */
 export const MAX_DENIED_NETWORKS = 16_384
 export const DENIED_NETWORK_WORDS = 5
@@ -383,20 +376,15 @@ export const accessSlotCount = (entries: number): number => {
 
 /** Fractions of the memory for torrents, IPv4 peers, IPv6 peers and publications. */
 const MEMORY_FRACTIONS_BY_TABLE_PART = [0.27, 0.43, 0.15, 0.05] as const
-/**
- * The memory fractions for torrents, IPv4 peers, IPv6 peers and publications in clusters bootstrapped by
- * release 0.1 or 0.2, which had no publications.
- */
-const LEGACY_MEMORY_FRACTIONS = [0.3, 0.45, 0.15, 0] as const
 
 /**
  * Divides `bytes` of memory into capacities: 27 % for torrents, 43 % for IPv4 peers, 15 % for IPv6 peers, 5 %
  * for publications, and the rest for extensions, directories and tags. Untouched pages cost nothing, so the
- * split only decides what fills up first. Pass `publications` = false for the split of older clusters.
+ * split only decides what fills up first.
  */
-export function tableLimitsForMemory(bytes: number, details: boolean, publications = true): TableLimits {
+export function tableLimitsForMemory(bytes: number, details: boolean): TableLimits {
   const extra = details ? PEER_DETAIL_BYTES : 0
-  const [torrents, four, six, names] = publications ? MEMORY_FRACTIONS_BY_TABLE_PART : LEGACY_MEMORY_FRACTIONS
+  const [torrents, four, six, names] = MEMORY_FRACTIONS_BY_TABLE_PART
   const pages = (share: number, unit: number) =>
     Math.max(
       64,
@@ -413,22 +401,20 @@ export function tableLimitsForMemory(bytes: number, details: boolean, publicatio
     pagesTags: pages(0.05, 8),
     directoryWords: Math.max(4096, Math.min(1 << 26, Math.floor((bytes * 0.02) / 4))),
     access: 131_072,
-    ...(publications ? { publications: Math.max(1024, Math.floor((bytes * names) / 64)) } : {}),
+    publications: Math.max(1024, Math.floor((bytes * names) / 64)),
     details,
   }
 }
 
 /**
- * Returns the number of 64-byte blocks for published torrent metadata. A cluster bootstrapped before
- * publications existed gets one per eight torrents, about 3 % on top of its memory limit.
+ * Returns the number of 64-byte blocks for published torrent metadata. The default is one per eight torrents.
  */
 export const publicationBlockCapacity = ({ publications, torrents }: TableLimits): number =>
   publications ?? Math.max(1024, torrents >>> 3)
 
 /**
  * Returns the maximum number of passkey traffic accounts, which is also the number of their hash chains. It
- * is a quarter to a half of the IPv4 peer capacity. From cluster version 5 on, `accountsThatFitInMemory`
- * limits how many are used.
+ * is a quarter to a half of the IPv4 peer capacity. `accountsThatFitInMemory` limits how many are used.
  */
 export const maxTrafficAccounts = ({ pages4 }: TableLimits): number =>
   2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * UNITS_PER_PAGE) / 2))))
@@ -437,8 +423,7 @@ export const maxTrafficAccounts = ({ pages4 }: TableLimits): number =>
  * Returns the word offset of the first passkey traffic account in `trafficAccounts`, given the number of hash
  * chains.
  */
-export const firstAccountOffset = (heads: number): number =>
-  heads + RECENT_TRAFFIC_REPORT_SLOTS * RECENT_TRAFFIC_REPORT_WORDS
+export const firstAccountOffset = (heads: number): number => heads + RESERVED_ACCOUNT_WORDS
 
 /** The shape of a hash table of fixed-size records (tracker/swarm/accounting/record-table.ts). */
 export type RecordTableLayout = {

@@ -17,8 +17,6 @@ const LIST_REVISION_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 3
 /** Identifies the list of denied networks, as ALLOW_LIST and DENY_LIST identify the info_hash lists. */
 export const DENIED_NETWORKS_LIST = 3
 export type AccessOrNetworkList = AccessList | typeof DENIED_NETWORKS_LIST
-/** First cluster version that supports the list of denied networks. */
-export const DENIED_NETWORKS_MIN_VERSION = 4
 
 export const deniedNetworksStatus = ({ controlWords }: Store) => ({
   active: controlWords[LIST_ACTIVE_OFFSET] === 1,

@@ -8,6 +8,7 @@ import { EntryApplier } from '../machine/apply.ts'
 import { rehashSnapshot } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER } from './change.ts'
+import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
 import {
   allocateTableBuffers,
   CTRL_METADATA_FREE_LIST_OFFSET,
@@ -34,7 +35,14 @@ function createBootstrappedTable(limits: TableLimits = LIMITS) {
   const applier = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   const settings = DEFAULT_SETTINGS
   applier.apply(
-    bootstrapEntry({ clusterId: '1'.repeat(32), hashSeed: 1, idKey: [1, 2], limits, settings, level: 3 }),
+    bootstrapEntry({
+      clusterId: '1'.repeat(32),
+      hashKey: [1, 2, 3, 4],
+      idKey: [1, 2],
+      limits,
+      settings,
+      clusterVersion: MAX_CLUSTER_VERSION,
+    }),
   )
   return { store, applier }
 }
@@ -174,16 +182,14 @@ test('snapshots and backups contain the publications as of the start of the snap
   }
   const restored = new Store(allocateTableBuffers(LIMITS, true))
   const again = new SnapshotRestorer(restored)
-  for await (const chunk of rehashSnapshot(all(), { clusterVersion: 3, seed: 5, key: [1, 2, 3, 4] }))
-    again.addChunk(chunk)
+  for await (const chunk of rehashSnapshot(all(), [1, 2, 3, 4])) again.addChunk(chunk)
   again.finish()
   assert.deepEqual(findPublication(restored, 2), findPublication(copy, 2))
   assert.deepEqual(findPublication(restored, 1), findPublication(copy, 1))
 })
 
-test('a table with the limits of an older cluster has space for publications and restores its snapshots', () => {
-  const older = tableLimitsForMemory(8 << 20, false, false)
-  assert.equal(older.publications, undefined)
+test('a table with the limits of an old backup has space for publications and restores its snapshots', () => {
+  const { publications: _, ...older } = tableLimitsForMemory(8 << 20, false)
   const { store } = createBootstrappedTable(older)
   assert.ok(store.publicationBlocks.length > 0)
   const copy = new Store(allocateTableBuffers(older, true))

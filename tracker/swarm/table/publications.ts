@@ -25,8 +25,6 @@ import {
 } from './layout.ts'
 import { bufferIndexOf, type Store } from './store.ts'
 
-/** First cluster version that supports publications. */
-export const PUBLICATIONS_MIN_VERSION = 3
 /** Maximum length of a published torrent name in UTF-8 bytes. The minimum is 1. */
 export const MAX_PUBLICATION_NAME_BYTES = 255
 

@@ -9,7 +9,6 @@ import {
   BatchWriter,
   batchEntry,
   bootstrapEntry,
-  clusterVersionEntry,
   connectionIdKeyEntry,
   readBootstrapRecord,
   settingsEntry,
@@ -32,6 +31,7 @@ import {
   PUBLIC_ADDRESS,
 } from './address.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
+import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
 import { DEFAULT_SETTINGS, validateSettings } from './settings.ts'
 import { Store } from './store.ts'
@@ -50,11 +50,11 @@ function createBootstrappedTable() {
   })
   const bootstrapRecord = {
     clusterId: 'fedcba9876543210fedcba9876543210',
-    hashSeed: 5,
+    hashKey: [1, 2, 3, 4],
     idKey: [11, 22] as const,
     limits: LIMITS,
     settings: DEFAULT_SETTINGS,
-    level: 1,
+    clusterVersion: MAX_CLUSTER_VERSION,
   }
   apply.apply(bootstrapEntry(bootstrapRecord))
   return { store, apply, parts, batches, bootstrapRecord }
@@ -109,12 +109,9 @@ test('updates settings individually and ignores an invalid update', () => {
   assert.equal(validateSettings(DEFAULT_SETTINGS), null)
 })
 
-test('ignores the `publish` setting until the cluster is raised to version 3', () => {
+test('changes and validates the `publish` setting', () => {
   const w = createBootstrappedTable()
   const change = settingsEntry({ publish: 'token', intervalSeconds: 900 })
-  w.apply.apply(change)
-  assert.deepEqual(w.store.settings, { ...DEFAULT_SETTINGS, intervalSeconds: 900 })
-  w.apply.apply(clusterVersionEntry(3, [1, 2, 3, 4]))
   w.apply.apply(change)
   assert.equal(w.store.settings.publish, 'token')
   assert.match(

@@ -21,11 +21,11 @@ export type Settings = {
    * private clients, `off` rejects them, and `on` treats them like any other address.
    */
   readonly allowPrivate: 'auto' | 'on' | 'off'
-  /** Who may publish torrent metadata. Requires cluster version 3. */
+  /** Who may publish torrent metadata. */
   readonly publish: 'anyone' | 'token' | 'nobody'
   /**
    * The passkey mode. `off` ignores passkeys, `optional` checks them and accounts their traffic if present,
-   * and `required` rejects clients without one. Requires cluster version 4.
+   * and `required` rejects clients without one.
    */
   readonly passkeys: 'off' | 'optional' | 'required'
 }
@@ -74,16 +74,6 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
   allowPrivate: ALLOW_PRIVATE_IP_MODES[words[at + 4]!] ?? 'auto',
   publish: PUBLISH_MODES[words[at + 5]!] ?? 'anyone',
   passkeys: PASSKEY_MODES[words[at + 7]!] ?? 'off',
-})
-
-/**
- * Resets the settings that the given cluster version does not support to their defaults, because older
- * members would not read them.
- */
-export const withUnsupportedSettingsReset = <S extends Partial<Settings>>(level: number, settings: S): S => ({
-  ...settings,
-  ...(level < 3 ? { publish: DEFAULT_SETTINGS.publish } : {}),
-  ...(level < 4 ? { passkeys: DEFAULT_SETTINGS.passkeys } : {}),
 })
 
 /** Validates the settings. Returns the first error message, or null if they are valid. */

@@ -9,7 +9,6 @@ import { Hashing } from './hashing.ts'
 import {
   allocateTableBuffers,
   CTRL_CLUSTER_TIME_OFFSET,
-  CTRL_CLUSTER_VERSION_OFFSET,
   CTRL_CONNECTION_ID_KEYS_OFFSET,
   CTRL_HASH_KEY_OFFSET,
   tableLimitsForMemory,
@@ -56,7 +55,6 @@ test('the optimized hashes match the reference implementation', () => {
   const rng = new Random(23)
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(64 << 20, false), true))
   const { controlWords } = store
-  controlWords[CTRL_CLUSTER_VERSION_OFFSET] = 2
   for (let round = 0; round < 2000; round++) {
     const words = Int32Array.from({ length: 9 }, () => (rng.chance(0.1) ? 0 : rng.nextUint32() | 0))
     const key = Array.from({ length: 4 }, () => rng.nextUint32() | 0)
@@ -92,10 +90,9 @@ test('the optimized hashes match the reference implementation', () => {
   }
 })
 
-test('hash values match those in data directories and snapshots of cluster version 2', () => {
+test('hash values match those in existing data directories and snapshots', () => {
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(64 << 20, false), true))
   const { controlWords } = store
-  controlWords[CTRL_CLUSTER_VERSION_OFFSET] = 2
   for (const at of [CTRL_HASH_KEY_OFFSET, CTRL_CONNECTION_ID_KEYS_OFFSET])
     controlWords.set([0x03020100, 0x07060504, 0x0b0a0908, 0x0f0e0d0c], at)
   const hashing = new Hashing(controlWords)

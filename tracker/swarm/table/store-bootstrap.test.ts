@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
+import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { Store } from './store.ts'
@@ -15,7 +16,14 @@ test('a `Store` created before bootstrap computes the same hashes as one created
   const log = new EntryApplier(new Store(buffers), { onChangesApplied() {}, onBatch() {} })
   const clusterId = 'c'.repeat(32)
   log.apply(
-    bootstrapEntry({ clusterId, hashSeed: 77, idKey: [1, 2], limits, settings: DEFAULT_SETTINGS, level: 1 }),
+    bootstrapEntry({
+      clusterId,
+      hashKey: [1, 2, 3, 4],
+      idKey: [1, 2],
+      limits,
+      settings: DEFAULT_SETTINGS,
+      clusterVersion: MAX_CLUSTER_VERSION,
+    }),
   )
   const late = new Store(buffers)
   const infoHash = Int32Array.of(1, 2, 3, 4, 5)

@@ -8,8 +8,8 @@ import { MB, TestSite } from '../../../swarm/accounting/site.case.ts'
 import { CTRL_BOOTSTRAP_OFFSET } from '../../../swarm/table/layout.ts'
 import { ctlCommand } from '../main.ts'
 
-async function startReplica(t: TestContext, clusterVersion = 5) {
-  const { port, store, root } = await startControlApiFixture(t, { clusterVersion })
+async function startReplica(t: TestContext) {
+  const { port, store, root } = await startControlApiFixture(t)
   const run = async (line: string) => {
     const result = { out: '', err: '', code: 0 }
     result.code = await ctlCommand([...line.split(' '), `--control-port=${port}`], {
@@ -98,9 +98,4 @@ test('a hybrid torrent is counted once while it is registered', async (t) => {
   assert.deepEqual([JSON.parse(out), downloadOnBothHashes(1)], [{ hybrids: 1, skipped: 1, total: 1 }, 10])
   assert.match((await run(`hybrids remove ${v1}:${v2}`)).out, /registered in total: 0/)
   assert.equal(downloadOnBothHashes(2), 30)
-})
-
-test('the feed needs cluster version 5', async (t) => {
-  const { run } = await startReplica(t, 4)
-  assert.match((await run('passkeys feed')).err, /cluster version 4 does not support/)
 })

@@ -122,7 +122,6 @@ function announceTierRows(
   status: Pick<StatusResponse, 'raft' | 'publicUrls'>,
   ports: AnnouncePorts,
 ): string[][] {
-  // Older versions do not report their announce ports.
   if (status.raft === undefined || ports.udpPort === 0) return []
   const tiers = clusterAnnounceTiers(status, ports)
   if (tiers.length === 0)

@@ -1,17 +1,15 @@
 // Builds one backup from those of all shards. It is an ordinary backup file, so any number of shards can
 // restore it.
 
-import { randomBytes } from 'node:crypto'
 import { Code, ConnectError } from '@connectrpc/connect'
 import {
   type BackupHeader,
   encodeBackupWithChecksum,
   openBackup,
 } from '../../../replica/snapshot/backup-file.ts'
-import type { BootstrapRecord } from '../../../swarm/entries/entry.ts'
-import { loadTableFromChunks, rehashSnapshotWithoutKey } from '../../../swarm/machine/backup-conversion.ts'
+import type { BootstrapRecord, HashKey } from '../../../swarm/entries/entry.ts'
+import { loadTableFromChunks } from '../../../swarm/machine/backup-conversion.ts'
 import { takeSnapshot } from '../../../swarm/snapshot/snapshot.ts'
-import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { backupChunksOf } from '../common/client.ts'
 import type { CtlContext } from '../common/subcommand.ts'
@@ -19,6 +17,9 @@ import { atShard, findShardLeaders } from './leaders.ts'
 import { mergeShardTables } from './merge.ts'
 
 type LoadedBackup = { readonly header: BackupHeader; readonly table: Store }
+
+/** Returns a hash key for a backup's table. No cluster uses it, so the file may contain it. */
+export const randomHashKey = (): HashKey => [...crypto.getRandomValues(new Int32Array(4))]
 
 export async function loadBackup(pieces: AsyncIterable<Uint8Array>): Promise<LoadedBackup> {
   const { header, chunks } = await openBackup(pieces)
@@ -42,9 +43,8 @@ export async function* backupOfAllShards(
 
 /** Yields the merged backup file. `backups` starts with that of shard 0. */
 export async function* mergeBackups(backups: readonly LoadedBackup[]): AsyncGenerator<Uint8Array> {
-  const [hashSeed = 0, ...key] = new Int32Array(Uint8Array.from(randomBytes(20)).buffer)
   const tables = backups.map(({ table }) => table)
-  const merged = mergeShardTables(tables, { clusterVersion: MAX_CLUSTER_VERSION, seed: hashSeed, key })
+  const merged = mergeShardTables(tables, randomHashKey())
   if (merged === null)
     throw new ConnectError(
       'the shards together exceed the largest possible table, so they do not fit into one backup; back up each shard with --backup-dir',
@@ -54,15 +54,10 @@ export async function* mergeBackups(backups: readonly LoadedBackup[]): AsyncGene
   const bootstrapRecord = {
     ...(header.bootstrapRecord as BootstrapRecord),
     limits: merged.buffers.limits,
-    hashSeed,
-    level: 1,
   }
   const bytes = backups.reduce((sum, backup) => sum + backup.header.bytes, 0)
   const chunks = async function* () {
     yield* takeSnapshot(merged).chunks()
   }
-  yield* encodeBackupWithChecksum(
-    { ...header, bytes, bootstrapRecord },
-    rehashSnapshotWithoutKey(chunks(), hashSeed),
-  )
+  yield* encodeBackupWithChecksum({ ...header, bytes, bootstrapRecord }, chunks())
 }

@@ -4,8 +4,8 @@
 
 import { addCredentialTotals } from '../../../shard/state/hand-over.ts'
 import { capacityOf, exportSlots, fillOf, importChunk, purgeRecords } from '../../../shard/state/slot-data.ts'
+import type { HashKey } from '../../../swarm/entries/entry.ts'
 import { rehashTable } from '../../../swarm/machine/backup-conversion.ts'
-import type { HashParameters } from '../../../swarm/machine/copy.ts'
 import { TableWriter } from '../../../swarm/peers/table.ts'
 import { sortedTorrentOffsets } from '../../../swarm/snapshot/restore-chunks.ts'
 import * as layout from '../../../swarm/table/layout.ts'
@@ -19,14 +19,14 @@ const selectAll = (): boolean => true
  * Returns the merged table, or null if it would exceed the largest possible table. `backups` starts with
  * shard 0 and needs no hash keys. The capacity is a multiple of shard 0's.
  */
-export function mergeShardTables(backups: readonly Store[], hashing: HashParameters): Store | null {
-  const tables = backups.map((table) => rehashTable(table, hashing))
-  const configuration = withoutSwarms(tables[0]!, hashing)
+export function mergeShardTables(backups: readonly Store[], hashKey: HashKey): Store | null {
+  const tables = backups.map((table) => rehashTable(table, hashKey))
+  const configuration = withoutSwarms(tables[0]!, hashKey)
   const ipv4CapacityOf = (table: Store): number => capacityOf(table)[1]!
   const fill = tables.reduce((sum, table) => sum + fillOf(table) * ipv4CapacityOf(table), 0)
   for (let factor = Math.ceil(fill / ipv4CapacityOf(configuration) / TARGET_FILL) || 1; ; factor *= 2) {
     const limits = scaledLimits(configuration.buffers.limits, factor)
-    const merged = new TableWriter(rehashTable(configuration, hashing, limits))
+    const merged = new TableWriter(rehashTable(configuration, hashKey, limits))
     if (tables.every((table) => importTable(merged, table))) {
       for (const table of tables.slice(1)) addCredentialTotals(merged.store, table)
       return merged.store
@@ -36,10 +36,10 @@ export function mergeShardTables(backups: readonly Store[], hashing: HashParamet
 }
 
 /** Returns a copy without swarms, accounts and sessions, which can be copied into a table of any capacity. */
-function withoutSwarms(table: Store, hashing: HashParameters): Store {
-  const copy = new TableWriter(rehashTable(table, hashing))
+function withoutSwarms(table: Store, hashKey: HashKey): Store {
+  const copy = new TableWriter(rehashTable(table, hashKey))
   for (let next: number | null = 0; next !== null; ) next = purgeRecords(copy, next, selectAll)
-  return rehashTable(copy.store, hashing)
+  return rehashTable(copy.store, hashKey)
 }
 
 function scaledLimits(limits: layout.TableLimits, factor: number): layout.TableLimits {

@@ -6,8 +6,7 @@ import { test } from 'node:test'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { addCredentialEntry } from '../../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../../swarm/credentials/credentials.ts'
-import { clusterVersionEntry, settingsEntry } from '../../../swarm/entries/entry.ts'
-import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
+import { settingsEntry } from '../../../swarm/entries/entry.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../../threads/state.ts'
 import { encodePasskey } from '../../auth/passkey.ts'
 import {
@@ -220,7 +219,6 @@ test('rejects a bogon client address behind a proxy', () => {
 test('with required passkeys, accepts a multicast announce only if it has a passkey', () => {
   const w = createProxiedWorker()
   const initialSigningKeyBytes = new Uint8Array(64).fill(3)
-  w.replica.applyEntry(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
   w.replica.applyEntry(
     addCredentialEntry({
       kind: 'passkey',

@@ -12,7 +12,6 @@ export const WEB_COUNTERS = {
   announces: 'Announces received',
   scrapes: 'Scrapes received',
   responses: 'Successful responses to announces and scrapes',
-  refusedClusterVersion: 'Announces rejected because the cluster version is below 3',
   refusedAccess: 'Announces rejected by the allow list or deny list',
   refusedPasskey: 'Announces and scrapes rejected for a missing or invalid passkey',
   refusedPeerLimit: 'Announces rejected by the per-replica or per-connection peer limit',

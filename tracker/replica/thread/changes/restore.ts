@@ -6,7 +6,6 @@ import { randomBytes } from 'node:crypto'
 import { describeFileError } from '@skep/cli/errors.ts'
 import type { BootstrapRecord } from '../../../swarm/entries/entry.ts'
 import { newRestoredClusterIdentity } from '../../../swarm/machine/backup-conversion.ts'
-import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
 import type { TableLimits } from '../../../swarm/table/layout.ts'
 import type { LogStore } from '../../log/log.ts'
 import { memberIdFromRandomWords } from '../../membership/bootstrap/decide.ts'
@@ -38,17 +37,16 @@ export function createRestoreStep(
     const tooLarge = capacityError((header.bootstrapRecord as BootstrapRecord).limits)
     if (tooLarge !== null) throw new BootstrapError(`--restore-from ${backupFilePath}: ${tooLarge}`)
     if (!header.hasCredentials) warn(`--restore-from ${backupFilePath}: ${NO_CREDENTIALS_WARNING}`)
-    const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
-    const memberId = memberIdFromRandomWords(words[11]!, words[12]!)
+    const words = new Int32Array(new Uint8Array(randomBytes(48)).buffer)
+    const memberId = memberIdFromRandomWords(words[10]!, words[11]!)
     const own = {
       log,
       name,
       address: cluster?.address ?? '',
       memberId,
       openBackupStream,
-      clusterVersion: MAX_CLUSTER_VERSION,
     }
-    return await restoreBackup({ ...newRestoredClusterIdentity(words, MAX_CLUSTER_VERSION), ...own })
+    return await restoreBackup({ ...newRestoredClusterIdentity(words), ...own })
   }
   return { backupFilePath, restoreBackup: begin }
 }

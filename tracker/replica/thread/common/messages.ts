@@ -302,8 +302,7 @@ export type ResponseByCommandKind = {
   readonly status: ReplicaStatus
   readonly snapshot: number
   readonly propose: ProposalOutcome
-  /** 'early' means that the cluster version does not support publishing torrents yet. */
-  readonly publish: PublishOutcome | 'early'
+  readonly publish: PublishOutcome
   readonly members: MembershipReply
   readonly events: readonly ClusterEventForDisplay[]
   readonly note: undefined

@@ -166,8 +166,7 @@ export type Hello = {
   readonly incarnation: number
   readonly dial: number
   /**
-   * Details of the sender's current start, used to detect copied data directories. Version 0.1.0 does not
-   * send them.
+   * Details of the sender's current start, used to detect copied data directories.
    */
   readonly incarnationInfo?: IncarnationInfo
 }

@@ -50,14 +50,9 @@ export const PONG_FRAME = 13
 /** Frame kind for a single query from a replica that need not be a member. It gets one response frame. */
 export const QUERY_FRAME = 14
 export const QUERY_RESPONSE_FRAME = 15
-/**
- * Frame kind for a message from one member's WebSocket front end to another's. It needs
- * RELAY_MIN_CLUSTER_VERSION.
- */
+/** Frame kind for a message from one member's WebSocket front end to another's. */
 export const WEBSOCKET_RELAY_FRAME = 16
 const MAX_FRAME_KIND = WEBSOCKET_RELAY_FRAME
-/** The cluster version that a member must support to be sent RELAY frames. */
-export const WS_RELAY_MIN_CLUSTER_VERSION = 3
 
 const FLAG_SENDER_IS_LEADER = 1
 const FLAG_DISK_FAILING = 2
