@@ -41,7 +41,7 @@ export function parseArgsOrExitCode(command: Command, args: string[]): number | 
 }
 
 /** Formats a `parseArgs` or commander error as one line without a final period. */
-export function formatUsageError({ message }: Error): string {
+function formatUsageError({ message }: Error): string {
   const [first = '', ...more] = message.replace(/^error: /, '').split('\n')
   return [first.replace(/\.$/, ''), ...more.map((line) => line.replace(/^\(Did/, '(did'))].join(' ').trim()
 }

@@ -4,36 +4,13 @@
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
 import type { ReconcilePlan } from './api/steps.ts'
 import { CONDITION_TYPES, type Condition } from './api/types.ts'
+import type { WorkQueue } from './kube/queue.ts'
 import type { WatchCache } from './kube/watch.ts'
 
-export type OperatorMetrics = {
-  /**
-   * Records a finished reconcile. `plan` is null if it failed, the resource is gone, or the resource is not a
-   * TrackerCluster.
-   */
-  recordReconcile(
-    kind: string,
-    cluster: string,
-    seconds: number,
-    result: 'done' | 'failed',
-    plan: ReconcilePlan | null,
-    wroteStatus: boolean,
-  ): void
-  recordStep(cluster: string, step: string, result: 'done' | 'failed'): void
-  setLeaderGauge(isLeader: boolean): void
-  setCrdsOutdatedGauge(areOutdated: boolean): void
-  removeClusterGauges(cluster: string): void
-  renderPrometheusText(): Promise<string>
-  readonly contentType: string
-}
-
-/** Creates the metrics. `caches` and `queued` are called on each scrape. */
-export const createOperatorMetrics = (
-  caches: () => readonly WatchCache[],
-  queued: () => number,
-): OperatorMetrics => {
-  const registers = [new Registry()]
-  const [registry] = registers as [Registry]
+/** Creates the metrics. `caches` and `queue` are read on each scrape. */
+export const createOperatorMetrics = (caches: readonly WatchCache[], queue: WorkQueue) => {
+  const registry = new Registry()
+  const registers = [registry]
   collectDefaultMetrics({ register: registry })
   const reconcileDuration = new Histogram({
     name: 'skep_operator_reconcile_seconds',
@@ -54,7 +31,7 @@ export const createOperatorMetrics = (
     labelNames: ['cluster'],
     registers,
   })
-  const writes = new Counter({
+  const statusWrites = new Counter({
     name: 'skep_operator_status_writes_total',
     help: 'Status updates written.',
     labelNames: ['cluster'],
@@ -72,26 +49,33 @@ export const createOperatorMetrics = (
     labelNames: ['cluster', 'state'],
     registers,
   })
-  registerQueueAndWatchMetrics(registers, caches, queued)
+  registerQueueAndWatchMetrics(registers, caches, queue)
   return {
-    contentType: registry.contentType,
-    recordReconcile(kind, cluster, seconds, result, plan, wroteStatus) {
-      reconcileDuration.observe({ kind, result }, seconds)
-      if (wroteStatus) writes.inc({ cluster })
-      if (plan === null) return
+    registry,
+    reconcileDuration,
+    steps,
+    statusWrites,
+    leader: new Gauge({
+      name: 'skep_operator_leader',
+      help: '1 if this operator holds the leader lease.',
+      registers,
+    }),
+    crdsOutdated: new Gauge({
+      name: 'skep_operator_crds_outdated',
+      help: '1 if the CRDs are older than the operator, which then reconciles nothing.',
+      registers,
+    }),
+    recordPlan(cluster: string, plan: ReconcilePlan): void {
       if (plan.step.kind !== 'none' && (plan.status.lastStep?.count ?? 0) > 1) repeatedSteps.inc({ cluster })
       setConditionGauges(condition, cluster, plan.conditions)
       const { desiredReplicas, replicas, readyReplicas, voters } = plan.status
       const counts = { desired: desiredReplicas, current: replicas, ready: readyReplicas, voters }
       for (const [state, n] of Object.entries(counts)) size.set({ cluster, state }, n ?? 0)
     },
-    recordStep: (cluster, step, result) => steps.inc({ cluster, step, result }),
-    ...registerProcessGauges(registers),
-    removeClusterGauges(cluster) {
+    removeClusterGauges(cluster: string): void {
       for (const type of CONDITION_TYPES) condition.remove({ cluster, type })
       for (const state of ['desired', 'current', 'ready', 'voters']) size.remove({ cluster, state })
     },
-    renderPrometheusText: () => registry.metrics(),
   }
 }
 
@@ -111,36 +95,17 @@ const setConditionGauges = (
   }
 }
 
-const registerProcessGauges = (
-  registers: Registry[],
-): Pick<OperatorMetrics, 'setLeaderGauge' | 'setCrdsOutdatedGauge'> => {
-  const leader = new Gauge({
-    name: 'skep_operator_leader',
-    help: '1 if this operator holds the leader lease.',
-    registers,
-  })
-  const outdated = new Gauge({
-    name: 'skep_operator_crds_outdated',
-    help: '1 if the CRDs are older than the operator, which then reconciles nothing.',
-    registers,
-  })
-  return {
-    setLeaderGauge: (isLeader) => leader.set(isLeader ? 1 : 0),
-    setCrdsOutdatedGauge: (areOutdated) => outdated.set(areOutdated ? 1 : 0),
-  }
-}
-
 const registerQueueAndWatchMetrics = (
   registers: Registry[],
-  caches: () => readonly WatchCache[],
-  queued: () => number,
+  caches: readonly WatchCache[],
+  queue: WorkQueue,
 ): void => {
   new Gauge({
     name: 'skep_operator_queue_keys',
     help: 'Resources that are queued or scheduled for a reconcile.',
     registers,
     collect() {
-      this.set(queued())
+      this.set(queue.size())
     },
   })
   new Gauge({
@@ -151,11 +116,8 @@ const registerQueueAndWatchMetrics = (
     collect() {
       this.reset()
       const oldest = new Map<string, number>()
-      for (const c of caches())
-        oldest.set(
-          c.watchTarget.kind,
-          Math.max(oldest.get(c.watchTarget.kind) ?? 0, c.msSinceLastContact() / 1000),
-        )
+      for (const c of caches)
+        oldest.set(c.target.kind, Math.max(oldest.get(c.target.kind) ?? 0, c.msSinceLastContact() / 1000))
       for (const [kind, seconds] of oldest) this.set({ kind }, seconds)
     },
   })
@@ -166,7 +128,7 @@ const registerQueueAndWatchMetrics = (
     registers,
     collect() {
       this.reset()
-      for (const c of caches()) this.inc({ kind: c.watchTarget.kind }, c.watchListAndErrorCounts.errors)
+      for (const c of caches) this.inc({ kind: c.target.kind }, c.counts.errors)
     },
   })
 }

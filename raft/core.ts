@@ -21,7 +21,7 @@ import type { RaftErrorCode, Result, Role } from './types.ts'
 export type { Core, CoreOptions } from './api.ts'
 export { RaftError, RaftPanic } from './errors.ts'
 export type * from './types.ts'
-export { ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL } from './types.ts'
+export { ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL } from './types.ts'
 
 /**
  * Maximum size of a proposal or message, because an entry must fit in a frame and in memory. Larger proposals

@@ -48,12 +48,12 @@ export class HandshakeLimiter<T> {
     const timeoutTimer = setTimeout(() => this.evict(connection, 'timeout'), this.limits.timeoutMs)
     timeoutTimer.unref()
     this.pendingHandshakes.set(connection, { network, isKnownNetwork, timeoutTimer })
-    const { pendingCountByNetwork, total } = this.pendingCountByNetwork(isKnownNetwork)
+    const { pendingByNetwork, total } = this.pendingByNetwork(isKnownNetwork)
     const busiest =
-      total > this.limits.maxPendingHandshakes ? networkWithMostHandshakes(pendingCountByNetwork) : network
+      total > this.limits.maxPendingHandshakes ? networkWithMostHandshakes(pendingByNetwork) : network
     if (
       total <= this.limits.maxPendingHandshakes &&
-      pendingCountByNetwork.get(network)! <= this.limits.maxPendingPerIpNetwork
+      pendingByNetwork.get(network)! <= this.limits.maxPendingPerIpNetwork
     )
       return
     for (const [oldest, k] of this.pendingHandshakes)
@@ -69,18 +69,18 @@ export class HandshakeLimiter<T> {
     this.pendingHandshakes.delete(connection)
   }
 
-  private pendingCountByNetwork(known: boolean): {
-    pendingCountByNetwork: Map<string, number>
+  private pendingByNetwork(known: boolean): {
+    pendingByNetwork: Map<string, number>
     total: number
   } {
-    const pendingCountByNetwork = new Map<string, number>()
+    const pendingByNetwork = new Map<string, number>()
     let total = 0
     for (const k of this.pendingHandshakes.values())
       if (k.isKnownNetwork === known) {
-        pendingCountByNetwork.set(k.network, (pendingCountByNetwork.get(k.network) ?? 0) + 1)
+        pendingByNetwork.set(k.network, (pendingByNetwork.get(k.network) ?? 0) + 1)
         total++
       }
-    return { pendingCountByNetwork, total }
+    return { pendingByNetwork, total }
   }
 
   private evict(connection: T, reason: 'limit' | 'timeout'): void {

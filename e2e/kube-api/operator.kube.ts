@@ -86,7 +86,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       issueCertificate,
       defaultImageRepository: 'localhost/skep',
       operatorVersion: '0.4.0',
-      statesByClusterKey: new Map(),
+      clusterStates: new Map(),
     }
     await api.whenSynced
   })
@@ -159,8 +159,8 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       buildReplicaVolumeJob(cluster, s, 'recover', 1, null),
       buildReplicaVolumeJob(cluster, s, 'purge', 2, null),
       buildBackupVolumeClaim(backup)!,
-      buildBackupJobOrCronJob(backup, cluster, s, 3),
-      buildBackupJobOrCronJob(once, cluster, s, 3),
+      buildBackupJobOrCronJob(backup, s, 3),
+      buildBackupJobOrCronJob(once, s, 3),
     ].map(withHashAnnotation)
     for (const object of all)
       assert.equal(
@@ -207,8 +207,8 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   })
 
   test('a repeated event is recorded once, with a truncated message', async () => {
-    const regardingObject = (await create('events', {})) as unknown as KubeObject
-    const note = { regardingObject, type: 'Warning', reason: 'Test', message: 'ä'.repeat(900) } as const
+    const regarding = (await create('events', {})) as unknown as KubeObject
+    const note = { regarding, type: 'Warning', reason: 'Test', message: 'ä'.repeat(900) } as const
     for (let i = 0; i < 3; i++) await api.recordEvent(note)
     const { out } = await server.kubectl([
       'get',
@@ -353,7 +353,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     assert.match(await kubectl('get', 'events', '--field-selector', 'reason=OutdatedCRDs'), /pruned/)
     // An operator that starts now caches the resource without the field.
     const hidden = (await api.getFromServer('TrackerCluster', 'default', 'pruned'))!
-    api.watchCaches.find((cache) => cache.watchTarget.kind === 'TrackerCluster')!.replace(hidden)
+    api.watchCaches.find((cache) => cache.target.kind === 'TrackerCluster')!.replace(hidden)
     assert.equal(cachedLabels(), undefined)
     await applyCrd(current)
     await until('the guard accepts the CRD', TIMEOUT_MS, () => isAllowed(guard, 'pruned'))

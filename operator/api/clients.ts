@@ -12,9 +12,9 @@ export type KubeObject = {
   readonly metadata: {
     readonly name: string
     readonly namespace?: string
-    readonly uid?: string
+    readonly uid?: string | undefined
     readonly generation?: number
-    readonly resourceVersion?: string
+    readonly resourceVersion?: string | undefined
     readonly labels?: Readonly<Record<string, string>>
     readonly annotations?: Readonly<Record<string, string>>
     readonly finalizers?: readonly string[]
@@ -51,7 +51,7 @@ export type ClusterScopedKind = 'Node' | 'Namespace'
 
 export type KubeEventToRecord = {
   /** The object that the event refers to. */
-  readonly regardingObject: KubeObject
+  readonly regarding: KubeObject
   readonly type: 'Normal' | 'Warning'
   readonly reason: string
   readonly message: string
@@ -123,7 +123,7 @@ export interface KubernetesApi {
     kind: WatchedKind,
     namespace: string,
     name: string,
-    options: { readonly uid?: string; readonly force?: boolean },
+    options: { readonly uid?: string | undefined; readonly force?: boolean },
   ): Promise<void>
   /** Evicts a pod. Fails with 429 if a disruption budget forbids it. */
   evictPod(namespace: string, pod: string, uid: string): Promise<void>
@@ -174,3 +174,7 @@ export interface ReplicaControlApi {
   listShards(at: ControlApiAddress): Promise<ShardList>
   changeShards(at: ControlApiAddress, change: ShardChange): Promise<MembershipRequestOutcome>
 }
+
+/** True for a write conflict, which is routine and resolved by the next reconcile. */
+export const isWriteConflict = (error: unknown): boolean =>
+  error instanceof ApiError && error.code === HTTP_CONFLICT

@@ -26,8 +26,9 @@ export const withDefaultImageRepository = <R extends Pick<TrackerCluster, 'spec'
 
 /**
  * Returns the spec with all defaults applied. `version` is the operator's version and the default image tag.
+ * Callers that do not read the image omit it.
  */
-export const withSpecDefaults = (spec: TrackerClusterSpec, version: string): SpecWithDefaults => {
+export const withSpecDefaults = (spec: TrackerClusterSpec, version = ''): SpecWithDefaults => {
   const s = applyDefaults(CLUSTER_SPEC_SCHEMA, spec)
   return {
     ...s,

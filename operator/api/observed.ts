@@ -43,6 +43,9 @@ export type ObservedCluster = {
   readonly sharding?: ObservedSharding
 }
 
+/** The state without `driftedObjects`, which depends on the decisions that are made from the rest. */
+export type ObservedInputs = Omit<ObservedCluster, 'driftedObjects'>
+
 export type ObservedShard = {
   readonly id: number
   readonly cluster: TrackerCluster
@@ -101,7 +104,7 @@ export type ObservedNetworkKey = {
    * The value of the user's skep.dev/rotate-key annotation that requested the latest key rotation, or '' if
    * the key was never rotated. It is stored in the Secret's skep.dev/rotation annotation.
    */
-  readonly rotateKeyAnnotationValue: string
+  readonly rotationId: string
   /**
    * The Secret's skep.dev/rotation-phase annotation. Adding: old key first, new key second. Swapping: new key
    * first, old key second. Done: only the new key.
@@ -154,8 +157,8 @@ export type ObservedPod = {
    * Kubernetes' reason why the container is not running, such as CrashLoopBackOff, ImagePullBackOff or
    * Unschedulable. Empty if it is running.
    */
-  readonly containerWaitingReason: string
-  readonly containerWaitingMessage?: string
+  readonly waitingReason: string
+  readonly waitingMessage?: string
   /** Exit code of the container's last termination, or null if it never terminated. */
   readonly lastExitCode: number | null
 }
@@ -256,8 +259,6 @@ export type ReplicaStatusReport = {
   readonly clusterID: string
   readonly memberID: string
   readonly isLeader: boolean
-  /** Raft member ID of the leader, or '0' if no leader is known. */
-  readonly leaderID: string
   readonly term: number
   readonly commitIndex: number
   readonly lastLogIndex: number
@@ -267,7 +268,6 @@ export type ReplicaStatusReport = {
    * What the replicas' own membership controller is waiting for, such as a replacement catching up. Empty if
    * nothing is pending.
    */
-  readonly membershipPendingReason: string
   /** Why the replica was removed from the cluster, or '' if it is a member. */
   readonly removalReason: string
   readonly members: readonly RaftMember[]
@@ -299,7 +299,7 @@ export type RaftMember = {
   readonly name: string
   readonly isVoter: boolean
   /** Number of log entries that the member is behind, or null if unknown. */
-  readonly lagInLogEntries: number | null
+  readonly lagEntries: number | null
   /**
    * Milliseconds since the leader last heard from this member. Null if it has not heard from the member yet,
    * and 0 for the leader itself.

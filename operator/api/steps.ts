@@ -20,7 +20,7 @@ export type OwnedObjectDecisions = {
    * For each replica, the ordinal of the pod that its per-replica Services route to: its own pod, or another
    * during a failover. Empty if per-replica Services are disabled.
    */
-  readonly serviceTargetPodOrdinals: readonly number[]
+  readonly serviceTargets: readonly number[]
   /** True if pods get the multicast sidecar, because it is requested and can work. */
   readonly hasMulticastSidecar: boolean
   /** TLS mode for client connections: the one in the spec, or `off` until a certificate exists. */
@@ -131,7 +131,7 @@ export type ReconcileStep =
       readonly phase: 'add' | 'swap' | 'drop'
       readonly secretName: string
       /** Value of the skep.dev/rotate-key annotation that requested this rotation. */
-      readonly rotateKeyAnnotationValue: string
+      readonly rotationId: string
       /** IDs (hashes) of the network keys that the Secret must currently hold. */
       readonly expectedKeyIds: readonly string[]
     }

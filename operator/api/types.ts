@@ -391,3 +391,9 @@ export const CONDITION_TYPES = [
 ] as const
 export type ConditionType = (typeof CONDITION_TYPES)[number]
 export type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
+
+export const conditionState = (
+  status: Condition['status'],
+  reason: string,
+  message: string,
+): ConditionState => ({ status, reason, message })

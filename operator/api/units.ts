@@ -41,7 +41,7 @@ export const formatMebibytes = (bytes: number): string => `${Math.ceil(bytes / 2
 export const formatRfc3339 = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`
 
 /** Parses a timestamp into milliseconds since the epoch. Returns NaN if it is missing or invalid. */
-export const parseTimestampToEpochMs = (text: string | undefined): number =>
+export const parseTimestampMs = (text: string | undefined): number =>
   text === undefined ? Number.NaN : Date.parse(text)
 
 /** Returns the largest odd number that does not exceed `n`, and at least 1. */

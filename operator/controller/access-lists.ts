@@ -32,12 +32,14 @@ export type AccessListClient = {
     revision: number,
   ): Promise<number>
   disableList(at: ControlApiAddress, list: AccessListName): Promise<void>
-  getSettings(at: ControlApiAddress): Promise<Partial<OperatorManagedSettings>>
-  setSettings(at: ControlApiAddress, desired: Partial<OperatorManagedSettings>): Promise<void>
+  getSettings(at: ControlApiAddress): Promise<ManagedSettings>
+  setSettings(at: ControlApiAddress, desired: ManagedSettings): Promise<void>
 }
 
 /** Cluster-wide settings that are also fields of the spec. */
-export type OperatorManagedSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'passkeys'>>
+export type ManagedSettings = {
+  readonly [K in 'allowPrivate' | 'passkeys']?: TrackerClusterSpec[K] | undefined
+}
 
 const ACCESS_LIST_ENUM_BY_NAME = {
   Allow: AccessList.ALLOW,
@@ -54,67 +56,55 @@ const PASSKEY_MODE_ENUM_BY_NAME = {
   optional: PasskeyMode.OPTIONAL,
   required: PasskeyMode.REQUIRED,
 } as const
-const CONTROL_API_TIMEOUT_MS = 10_000
+const CALL_OPTIONS = { timeoutMs: 10_000 }
 
 export const createAccessListClient = (clients: ControlClientFactory): AccessListClient => {
-  const timeoutMs = CONTROL_API_TIMEOUT_MS
   return {
     async readList(at, list) {
       const {
         active: isEnabled,
         revision,
         entries,
-      } = await clients(at).getAccess({ list: ACCESS_LIST_ENUM_BY_NAME[list] }, { timeoutMs })
-      return { isEnabled, revision, hexEntries: entries.map((h) => Buffer.from(h).toString('hex')).sort() }
+      } = await clients(at).getAccess({ list: ACCESS_LIST_ENUM_BY_NAME[list] }, CALL_OPTIONS)
+      return { isEnabled, revision, hexEntries: entries.map((h) => h.toHex()).sort() }
     },
     async replaceList(at, list, hashes, expectedRevision) {
       const done = await clients(at).changeAccess(
         {
           list: ACCESS_LIST_ENUM_BY_NAME[list],
           operation: AccessOperation.REPLACE,
-          entries: hashes.map((h) => new Uint8Array(Buffer.from(h, 'hex'))),
+          entries: hashes.map((h) => Uint8Array.fromHex(h)),
           expectedRevision,
         },
-        { timeoutMs },
+        CALL_OPTIONS,
       )
       return done.revision
     },
     async disableList(at, list) {
       await clients(at).changeAccess(
         { list: ACCESS_LIST_ENUM_BY_NAME[list], operation: AccessOperation.OFF },
-        { timeoutMs },
+        CALL_OPTIONS,
       )
     },
     async getSettings(at) {
-      const { settings } = await clients(at).getSettings({}, { timeoutMs })
+      const { settings } = await clients(at).getSettings({}, CALL_OPTIONS)
       return {
-        ...fieldWithEnumName('allowPrivate', ALLOW_PRIVATE_ENUM_BY_NAME, settings?.allowPrivateIps),
-        ...fieldWithEnumName('passkeys', PASSKEY_MODE_ENUM_BY_NAME, settings?.passkeys),
+        allowPrivate: enumName(ALLOW_PRIVATE_ENUM_BY_NAME, settings?.allowPrivateIps),
+        passkeys: enumName(PASSKEY_MODE_ENUM_BY_NAME, settings?.passkeys),
       }
     },
     async setSettings(at, { allowPrivate, passkeys }) {
       await clients(at).changeSettings(
         {
-          ...(allowPrivate === undefined
-            ? {}
-            : { allowPrivateIps: ALLOW_PRIVATE_ENUM_BY_NAME[allowPrivate] }),
-          ...(passkeys === undefined ? {} : { passkeys: PASSKEY_MODE_ENUM_BY_NAME[passkeys] }),
+          allowPrivateIps: allowPrivate && ALLOW_PRIVATE_ENUM_BY_NAME[allowPrivate],
+          passkeys: passkeys && PASSKEY_MODE_ENUM_BY_NAME[passkeys],
         },
-        { timeoutMs },
+        CALL_OPTIONS,
       )
     },
   }
 }
 
-/**
- * Looks up the name of the protobuf enum `value` in `names` and returns `{ [key]: name }`. Returns an empty
- * object if the value is unknown or missing.
- */
-const fieldWithEnumName = <K extends string>(
-  key: K,
-  names: Readonly<Record<string, number>>,
-  value: number | undefined,
-): Partial<Record<K, never>> => {
-  const name = Object.keys(names).find((n) => names[n] === value)
-  return name === undefined ? {} : ({ [key]: name } as Partial<Record<K, never>>)
-}
+/** Returns the name of the protobuf enum `value`, or undefined if it is unknown or missing. */
+const enumName = <K extends string>(names: Record<K, number>, value?: number): K | undefined =>
+  (Object.keys(names) as K[]).find((name) => names[name] === value)

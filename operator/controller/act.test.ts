@@ -83,7 +83,7 @@ test('key rotation adds a new key, activates it and drops the old one, and fails
       kind: 'rotate-key',
       phase,
       secretName: 'demo-network-key',
-      rotateKeyAnnotationValue: 'r1',
+      rotationId: 'r1',
       expectedKeyIds: from ?? seen.networkKey!.keyIds,
     }))
   await rotate('add')

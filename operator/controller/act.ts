@@ -24,11 +24,11 @@ import { buildDesiredObjects, withHashAnnotation } from '../resources/objects.ts
 import { buildNetworkKeySecret, readNetworkKeys } from '../resources/secret.ts'
 import { buildShardCluster, shardSpecOf } from '../resources/shard.ts'
 import { buildVolumeClaimSpec } from '../resources/statefulset.ts'
-import { getOrCreateClusterState, type ReconcileContext } from './context.ts'
+import { clusterState, type ReconcileContext } from './context.ts'
 import { controlApiAddressOf, existingStateToPreserve } from './observe.ts'
 
 /** A step could not be executed. The message is shown to users. */
-export class StepFailedError extends Error {
+class StepFailedError extends Error {
   override readonly name = 'StepFailed'
 }
 
@@ -40,12 +40,12 @@ export const executeStep = async (
   observed: ObservedCluster,
   step: ReconcileStep,
 ): Promise<TrackerCluster> => {
-  const writer = createClusterObjectWriter(context, observed.trackerCluster)
+  const writer = createWriter(context, observed.trackerCluster)
   switch (step.kind) {
     case 'none':
     case 'record-bootstrap':
     case 'record-recovery':
-      return observed.trackerCluster
+      break
     case 'add-finalizer':
     case 'remove-finalizer':
       return await addOrRemoveFinalizer(writer, step.kind === 'add-finalizer')
@@ -53,57 +53,60 @@ export const executeStep = async (
       return await clearRecoverAnnotation(writer, step)
     case 'apply':
       await applyObjects(writer, step)
-      return observed.trackerCluster
+      break
     case 'set-size':
       await resizeStatefulSet(writer, step)
-      return observed.trackerCluster
+      break
     case 'delete-pod':
       await evictOrDeletePod(writer, observed, step)
-      return observed.trackerCluster
+      break
     case 'delete-claim':
       await deleteClaimAndFinishedJobs(writer, observed, step.claimName, step.uid)
-      return observed.trackerCluster
+      break
     case 'set-claim-owner':
       await setClaimOwner(writer, step)
-      return observed.trackerCluster
+      break
     case 'grow-claim':
       await expandVolumeClaim(writer, step)
-      return observed.trackerCluster
+      break
     case 'replace-member':
       await deleteLostMemberClaimAndPod(writer, observed, step)
-      return observed.trackerCluster
+      break
     case 'promote':
     case 'demote':
     case 'remove-member':
     case 'transfer':
     case 'drain':
       await sendControlApiRequest(writer, step)
-      return observed.trackerCluster
+      break
     case 'apply-shard':
     case 'stop-shard':
     case 'change-shards':
       await executeShardStep(writer, step)
-      return observed.trackerCluster
+      break
     case 'rotate-key':
       await executeKeyRotationPhase(writer, step)
-      return observed.trackerCluster
+      break
     case 'run-job':
       await createJobIfMissing(writer, step)
-      return observed.trackerCluster
+      break
     case 'delete-service':
       await writer.deleteObject('Service', step.serviceName, step.uid)
-      return observed.trackerCluster
+      break
     case 'delete-job':
       await writer.deleteObject('Job', step.jobName)
-      return observed.trackerCluster
+      break
+    default:
+      step satisfies never
   }
+  return observed.trackerCluster
 }
 
 /**
  * Kubernetes API write operations for one cluster. Each write is recorded so that the next reconcile can wait
  * until the watch caches contain it.
  */
-type ClusterObjectWriter = {
+type Writer = {
   readonly context: ReconcileContext
   readonly trackerCluster: TrackerCluster
   apply(object: KubeObject): Promise<KubeObject>
@@ -111,13 +114,10 @@ type ClusterObjectWriter = {
   deleteObject(kind: WatchedKind, name: string, uid?: string, force?: boolean): Promise<void>
 }
 
-const createClusterObjectWriter = (
-  context: ReconcileContext,
-  trackerCluster: TrackerCluster,
-): ClusterObjectWriter => {
+const createWriter = (context: ReconcileContext, trackerCluster: TrackerCluster): Writer => {
   const { api } = context
   const { name, namespace } = trackerCluster.metadata
-  const { recentWrites } = getOrCreateClusterState(context, trackerCluster)
+  const { recentWrites } = clusterState(context, trackerCluster)
   return {
     context,
     trackerCluster,
@@ -136,14 +136,14 @@ const createClusterObjectWriter = (
       return done as unknown as TrackerCluster
     },
     async deleteObject(kind, what, uid, force = false) {
-      await api.delete(kind, namespace, what, { force, ...(uid === undefined ? {} : { uid }) })
+      await api.delete(kind, namespace, what, { force, uid })
       if (uid !== undefined) recentWrites.recordDelete(kind, namespace, what, uid, context.nowMs())
     },
   }
 }
 
 const addOrRemoveFinalizer = (
-  { trackerCluster, patchClusterMetadata }: ClusterObjectWriter,
+  { trackerCluster, patchClusterMetadata }: Writer,
   desired: boolean,
 ): Promise<TrackerCluster> => {
   const others = (trackerCluster.metadata.finalizers ?? []).filter((f) => f !== CLUSTER_FINALIZER)
@@ -151,7 +151,7 @@ const addOrRemoveFinalizer = (
 }
 
 const clearRecoverAnnotation = async (
-  { trackerCluster, patchClusterMetadata }: ClusterObjectWriter,
+  { trackerCluster, patchClusterMetadata }: Writer,
   { annotationValue }: StepOfKind<'clear-recover'>,
 ): Promise<TrackerCluster> => {
   const found = Object.entries(trackerCluster.metadata.annotations ?? {}).find(
@@ -163,7 +163,7 @@ const clearRecoverAnnotation = async (
 }
 
 const desiredObjectsOf = (
-  { context, trackerCluster }: ClusterObjectWriter,
+  { context, trackerCluster }: Writer,
   decisions: OwnedObjectDecisions,
 ): readonly KubeObject[] => {
   const s = withSpecDefaults(trackerCluster.spec, context.operatorVersion)
@@ -172,16 +172,12 @@ const desiredObjectsOf = (
     s,
     decisions,
     existingStateToPreserve(context.api, trackerCluster),
-    {
-      generateNetworkKey: context.generateNetworkKey,
-      issueCertificate: context.issueCertificate,
-      nowMs: context.nowMs,
-    },
+    context,
   )
 }
 
 const applyObjects = async (
-  writer: ClusterObjectWriter,
+  writer: Writer,
   { objects, objectDecisions }: StepOfKind<'apply'>,
 ): Promise<void> => {
   const { api } = writer.context
@@ -202,10 +198,7 @@ const applyObjects = async (
   }
 }
 
-const resizeStatefulSet = async (
-  writer: ClusterObjectWriter,
-  step: StepOfKind<'set-size'>,
-): Promise<void> => {
+const resizeStatefulSet = async (writer: Writer, step: StepOfKind<'set-size'>): Promise<void> => {
   const { name, namespace } = writer.trackerCluster.metadata
   const existing = await writer.context.api.getFromServer('StatefulSet', namespace, name)
   const now = (existing?.spec as { replicas?: number } | undefined)?.replicas
@@ -220,7 +213,7 @@ const resizeStatefulSet = async (
   const { resourceVersion } = existing.metadata
   const sized = {
     ...set,
-    metadata: { ...set.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) },
+    metadata: { ...set.metadata, resourceVersion },
   }
   // When scaling up, write the ConfigMap first so that new pods find their join addresses. When scaling down,
   // write it last.
@@ -229,7 +222,7 @@ const resizeStatefulSet = async (
 }
 
 const evictOrDeletePod = async (
-  writer: ClusterObjectWriter,
+  writer: Writer,
   observed: ObservedCluster,
   step: StepOfKind<'delete-pod'>,
 ): Promise<void> => {
@@ -239,7 +232,7 @@ const evictOrDeletePod = async (
   // unready pod directly: the budget would block its eviction for as long as it is broken.
   if (step.cause === 'rollout' && ready) {
     await writer.context.api.evictPod(namespace, step.podName, step.uid)
-    getOrCreateClusterState(writer.context, writer.trackerCluster).recentWrites.recordDelete(
+    clusterState(writer.context, writer.trackerCluster).recentWrites.recordDelete(
       'Pod',
       namespace,
       step.podName,
@@ -250,7 +243,7 @@ const evictOrDeletePod = async (
 }
 
 const setClaimOwner = async (
-  { context, trackerCluster }: ClusterObjectWriter,
+  { context, trackerCluster }: Writer,
   { claimNames, isOwned }: StepOfKind<'set-claim-owner'>,
 ): Promise<void> => {
   const { api } = context
@@ -265,7 +258,7 @@ const setClaimOwner = async (
       resourceVersion,
       ownerReferences: [...ownerReferences.filter((o) => o.kind !== 'TrackerCluster'), ...own],
     })
-    const { recentWrites } = getOrCreateClusterState(context, trackerCluster)
+    const { recentWrites } = clusterState(context, trackerCluster)
     recentWrites.recordWrite({ ...done, kind: 'PersistentVolumeClaim' }, context.nowMs())
   }
 }
@@ -273,10 +266,7 @@ const setClaimOwner = async (
 /**
  * Expands a claim. Only the requested size changes; the storage class is reapplied with its current value.
  */
-const expandVolumeClaim = async (
-  writer: ClusterObjectWriter,
-  step: StepOfKind<'grow-claim'>,
-): Promise<void> => {
+const expandVolumeClaim = async (writer: Writer, step: StepOfKind<'grow-claim'>): Promise<void> => {
   const { name, namespace } = writer.trackerCluster.metadata
   const existing = await writer.context.api.getFromServer('PersistentVolumeClaim', namespace, step.claimName)
   if (existing === null || existing.metadata.uid !== step.uid)
@@ -291,7 +281,7 @@ const expandVolumeClaim = async (
     metadata: { name: step.claimName, namespace, uid: step.uid, labels: standardLabels(name, 'replica') },
     spec: buildVolumeClaimSpec({
       size: step.storageSize,
-      ...(className === undefined ? {} : { className }),
+      className,
     }) as Record<string, unknown>,
   })
 }
@@ -301,7 +291,7 @@ const expandVolumeClaim = async (
  * pods of those Jobs.
  */
 const deleteClaimAndFinishedJobs = async (
-  writer: ClusterObjectWriter,
+  writer: Writer,
   observed: ObservedCluster,
   claim: string,
   uid: string,
@@ -313,7 +303,7 @@ const deleteClaimAndFinishedJobs = async (
 }
 
 const deleteLostMemberClaimAndPod = async (
-  writer: ClusterObjectWriter,
+  writer: Writer,
   observed: ObservedCluster,
   step: StepOfKind<'replace-member'>,
 ): Promise<void> => {
@@ -325,7 +315,7 @@ const deleteLostMemberClaimAndPod = async (
 }
 
 const sendControlApiRequest = async (
-  writer: ClusterObjectWriter,
+  writer: Writer,
   step: StepOfKind<'promote' | 'demote' | 'remove-member' | 'transfer' | 'drain'>,
 ): Promise<void> => {
   const { replicaControl } = writer.context
@@ -343,7 +333,7 @@ const sendControlApiRequest = async (
 }
 
 const executeShardStep = async (
-  writer: ClusterObjectWriter,
+  writer: Writer,
   step: StepOfKind<'apply-shard' | 'stop-shard' | 'change-shards'>,
 ): Promise<void> => {
   const { context, trackerCluster: root } = writer
@@ -377,10 +367,7 @@ const throwUnlessRequestSucceeded = (pod: string, response: MembershipRequestOut
   throw new StepFailedError(`control API request to ${pod} failed (${how}): ${response.message}`)
 }
 
-const controlApiAddressOfPod = (
-  { context, trackerCluster }: ClusterObjectWriter,
-  pod: string,
-): ControlApiAddress => {
+const controlApiAddressOfPod = ({ context, trackerCluster }: Writer, pod: string): ControlApiAddress => {
   const object = context.api.getCached('Pod', trackerCluster.metadata.namespace, pod)
   const address = object === null ? null : controlApiAddressOf(trackerCluster, object)
   if (address === null)
@@ -390,19 +377,13 @@ const controlApiAddressOfPod = (
   return address
 }
 
-const executeKeyRotationPhase = async (
-  writer: ClusterObjectWriter,
-  step: StepOfKind<'rotate-key'>,
-): Promise<void> => {
+const executeKeyRotationPhase = async (writer: Writer, step: StepOfKind<'rotate-key'>): Promise<void> => {
   const { context, trackerCluster } = writer
   const { namespace } = trackerCluster.metadata
   const secret = await context.api.getFromServer('Secret', namespace, step.secretName)
   if (secret === null)
     throw new StepFailedError(`cannot rotate the network key: Secret ${step.secretName} not found`)
-  const { keysActiveFirst } = readNetworkKeys(
-    secret,
-    withSpecDefaults(trackerCluster.spec, context.operatorVersion).networkKey.key,
-  )
+  const { keysActiveFirst } = readNetworkKeys(secret, withSpecDefaults(trackerCluster.spec).networkKey.key)
   const names = keysActiveFirst.map((line) => networkKeyId(line, hkdfSync))
   if (names.join() !== step.expectedKeyIds.join())
     throw new ApiError(
@@ -420,17 +401,17 @@ const executeKeyRotationPhase = async (
   const desired = withHashAnnotation(
     buildNetworkKeySecret(trackerCluster, {
       ...next[step.phase],
-      rotateKeyAnnotationValue: step.rotateKeyAnnotationValue,
+      rotationId: step.rotationId,
     }),
   )
   const { resourceVersion } = secret.metadata
-  const pinned = { ...desired.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) }
+  const pinned = { ...desired.metadata, resourceVersion }
   await writer.apply({ ...desired, metadata: pinned })
-  getOrCreateClusterState(context, trackerCluster).networkKeys = next[step.phase].keysActiveFirst
+  clusterState(context, trackerCluster).networkKeys = next[step.phase].keysActiveFirst
 }
 
 const createJobIfMissing = async (
-  writer: ClusterObjectWriter,
+  writer: Writer,
   { purpose, ordinal }: StepOfKind<'run-job'>,
 ): Promise<void> => {
   const { context, trackerCluster } = writer
@@ -453,13 +434,13 @@ const createJobIfMissing = async (
   await writer.apply(buildReplicaVolumeJob(trackerCluster, s, purpose, ordinal, source))
 }
 
-const resolveRestoreSource = ({ context, trackerCluster }: ClusterObjectWriter): BackupToRestore => {
+const resolveRestoreSource = ({ context, trackerCluster }: Writer): BackupToRestore => {
   const { backup, claimName: claim, file } = trackerCluster.spec.restoreFrom ?? {}
-  if (claim !== undefined) return { claimName: claim, ...(file === undefined ? {} : { file }) }
+  if (claim !== undefined) return { claimName: claim, file }
   if (backup === undefined) throw new StepFailedError('spec.restoreFrom sets neither backup nor claimName')
   const found = context.api.getCached('TrackerBackup', trackerCluster.metadata.namespace, backup)
   if (found === null) throw new StepFailedError(`spec.restoreFrom.backup: TrackerBackup ${backup} not found`)
   const taken = found as unknown as TrackerBackup
   const last = file ?? taken.status?.lastFile
-  return { claimName: backupClaimName(taken), ...(last === undefined ? {} : { file: last }) }
+  return { claimName: backupClaimName(taken), file: last }
 }

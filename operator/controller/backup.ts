@@ -42,7 +42,7 @@ export const reconcileBackup = async (
   const before = backup.status?.conditions?.find((c) => c.type === 'Ready')
   if (condition !== undefined && before?.reason !== condition.reason)
     await context.api.recordEvent({
-      regardingObject: found,
+      regarding: found,
       type: condition.status === 'False' ? 'Warning' : 'Normal',
       reason: condition.reason,
       message: condition.message,
@@ -69,7 +69,7 @@ const applyBackupClaimAndJob = async (
   // the backup would wait for a missing certificate.
   const plain = set === null || toObservedStatefulSet(set).clientTlsMode === 'off'
   const effective = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
-  const run = withHashAnnotation(buildBackupJobOrCronJob(backup, cluster, effective, size))
+  const run = withHashAnnotation(buildBackupJobOrCronJob(backup, effective, size))
   const kind = run.kind as 'Job' | 'CronJob'
   const existing = api.getCached(kind, namespace, run.metadata.name)
   // Jobs are immutable, so only a CronJob is updated.

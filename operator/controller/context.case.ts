@@ -87,7 +87,7 @@ export const createTestContext = (): TestContext => {
     }),
     defaultImageRepository: 'registry.example/skep',
     operatorVersion: '1.2.0',
-    statesByClusterKey: new Map(),
+    clusterStates: new Map(),
     apiServer,
     writeAndEventLog,
     areEvictionsBlocked: false,

@@ -22,7 +22,7 @@ export type ReconcileContext = {
   /** The operator's version, which is the default image tag. */
   readonly operatorVersion: string
   /** Per-cluster state by `namespace/name`. */
-  readonly statesByClusterKey: Map<string, ClusterReconcileState>
+  readonly clusterStates: Map<string, ClusterReconcileState>
 }
 
 /** A pod's last status report, and the error of the last request if it failed. */
@@ -36,7 +36,7 @@ export type LastStatusReport = {
 export type ClusterReconcileState = {
   readonly recentWrites: RecentWriteTracker
   /** Last status reports by pod name. */
-  readonly lastReportsByPodName: Map<string, LastStatusReport>
+  readonly lastReports: Map<string, LastStatusReport>
   /** The cluster's network keys, active key first. Control API tokens are derived from them. */
   networkKeys: readonly string[]
   /** Pinned PEM certificates for TLS connections to the replicas, newest first. */
@@ -44,7 +44,7 @@ export type ClusterReconcileState = {
   /** Error message of the last step that a reconcile executed, or '' if it succeeded. */
   lastStepError: string
   /** The cached Nodes and the namespace's Pod Security level, which determine whether multicast can work. */
-  cachedMulticastEnvironment: {
+  multicastCache: {
     readonly nodes: readonly KubeObject[] | null
     readonly podSecurityLevel: string
     readonly recordedAtMs: number
@@ -63,23 +63,23 @@ export const replicaPodsOf = (
 ): readonly KubeObject[] =>
   api.listCached('Pod', metadata.namespace, selectorLabels(metadata.name, 'replica'))
 
-export const namespacedClusterKey = (namespace: string, name: string): string => `${namespace}/${name}`
+export const clusterKey = (namespace: string, name: string): string => `${namespace}/${name}`
 
-export const getOrCreateClusterState = (
-  context: Pick<ReconcileContext, 'statesByClusterKey'>,
+export const clusterState = (
+  context: ReconcileContext,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
 ): ClusterReconcileState => {
-  const key = namespacedClusterKey(metadata.namespace, metadata.name)
-  const state = context.statesByClusterKey.get(key) ?? {
+  const key = clusterKey(metadata.namespace, metadata.name)
+  const state = context.clusterStates.get(key) ?? {
     recentWrites: createRecentWriteTracker(),
-    lastReportsByPodName: new Map(),
+    lastReports: new Map(),
     networkKeys: [],
     pinnedCertificates: [],
     lastStepError: '',
-    cachedMulticastEnvironment: null,
+    multicastCache: null,
     lastSettingsSync: { generationLeaderAndTerm: '', recordedAtMs: 0 },
   }
-  context.statesByClusterKey.set(key, state)
+  context.clusterStates.set(key, state)
   return state
 }
 

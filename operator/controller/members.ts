@@ -226,12 +226,10 @@ const toStatusReport = (s: StatusResponse): ReplicaStatusReport => {
     clusterID: raft?.clusterId ?? '',
     memberID: String(raft?.memberId ?? 0n),
     isLeader: raft?.role === Role.LEADER,
-    leaderID: String(raft?.leaderId ?? 0n),
     term: bigintToNumber(raft?.term),
     commitIndex: bigintToNumber(raft?.commitIndex),
     lastLogIndex: bigintToNumber(raft?.lastIndex),
     isMembershipChanging: (raft?.changing ?? false) || (raft?.joint ?? false),
-    membershipPendingReason: raft?.pendingReason ?? '',
     removalReason: raft?.removed ?? '',
     members: (raft?.members ?? []).map(
       (m): RaftMember => ({
@@ -240,7 +238,7 @@ const toStatusReport = (s: StatusResponse): ReplicaStatusReport => {
         isVoter: m.voter,
         // A member that is still receiving a snapshot is further behind than its lag shows, and must not be
         // promoted yet.
-        lagInLogEntries: m.lag === undefined || receivingSnapshot.has(m.id) ? null : Number(m.lag),
+        lagEntries: m.lag === undefined || receivingSnapshot.has(m.id) ? null : Number(m.lag),
         lastContactMsAgo: m.self ? 0 : (m.lastContactMsAgo ?? null),
         replacedMemberID: String(m.replaces),
         isDiskFailing: m.diskFailing,

@@ -8,7 +8,7 @@ import { CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
 import type { ObservedMulticast, ObservedPod, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
-import { getOrCreateClusterState, type ReconcileContext } from './context.ts'
+import { clusterState, type ReconcileContext } from './context.ts'
 
 const POD_SECURITY_LABEL = 'pod-security.kubernetes.io/enforce'
 /** How long the Node list and the namespace's Pod Security level are cached. */
@@ -28,7 +28,7 @@ export const observeMulticast = async (
     readonly controlApiAddress: ControlApiAddress | null
   }[],
 ): Promise<ObservedMulticast | null> => {
-  const spec = withSpecDefaults(resource.spec, context.operatorVersion)
+  const spec = withSpecDefaults(resource.spec)
   if (!spec.multicast.enabled) return null
   const maxReplicas = spec.autoscaling?.max ?? spec.replicas
   const needsNodes = set?.hasMulticastSidecar !== true || maxReplicas > set.replicasWhenNotHibernated
@@ -71,20 +71,20 @@ const readMulticastEnvironment = async (
   context: ReconcileContext,
   resource: TrackerCluster,
 ): Promise<MulticastEnvironment> => {
-  const state = getOrCreateClusterState(context, resource)
+  const state = clusterState(context, resource)
   if (
-    state.cachedMulticastEnvironment !== null &&
-    context.nowMs() - state.cachedMulticastEnvironment.recordedAtMs < NODE_AND_NAMESPACE_CACHE_MS
+    state.multicastCache !== null &&
+    context.nowMs() - state.multicastCache.recordedAtMs < NODE_AND_NAMESPACE_CACHE_MS
   )
-    return state.cachedMulticastEnvironment
+    return state.multicastCache
   const { namespace } = resource.metadata
   const [nodes, own] = await Promise.all([
     context.api.readClusterScoped('Node'),
     context.api.readClusterScoped('Namespace', namespace),
   ])
   const podSecurityLevel = own?.[0]?.metadata.labels?.[POD_SECURITY_LABEL] ?? ''
-  state.cachedMulticastEnvironment = { nodes, podSecurityLevel, recordedAtMs: context.nowMs() }
-  return state.cachedMulticastEnvironment
+  state.multicastCache = { nodes, podSecurityLevel, recordedAtMs: context.nowMs() }
+  return state.multicastCache
 }
 
 type HostNetworkReplica = { readonly namespacedClusterName: string; readonly node: string }
@@ -111,13 +111,13 @@ const otherClustersHostNetworkPods = (
  * none. Equal creation times are ordered by name.
  */
 const findOlderClusterUsingGroup = (
-  { api, operatorVersion }: ReconcileContext,
+  { api }: ReconcileContext,
   { metadata }: TrackerCluster,
   group: string,
 ): string => {
   const rank = (m: KubeObject['metadata']): string => `${m.creationTimestamp} ${m.namespace}/${m.name}`
   const older = api.listCached('TrackerCluster', null).find((other) => {
-    const { multicast } = withSpecDefaults((other as unknown as TrackerCluster).spec, operatorVersion)
+    const { multicast } = withSpecDefaults((other as unknown as TrackerCluster).spec)
     return multicast.enabled && multicast.group === group && rank(other.metadata) < rank(metadata)
   })
   return older === undefined ? '' : `${older.metadata.namespace}/${older.metadata.name}`

@@ -19,7 +19,7 @@ import type {
   ObservedStatefulSet,
   ObservedVolumeClaim,
 } from '../api/observed.ts'
-import { parseByteQuantity, parseTimestampToEpochMs } from '../api/units.ts'
+import { parseByteQuantity, parseTimestampMs } from '../api/units.ts'
 import { parseTlsModeFromArgs } from '../resources/certificates.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 
@@ -81,7 +81,7 @@ export const toObservedPod = (cluster: string, object: KubeObject): ObservedPod 
   if (ordinal === null) return null
   const status = (object.status ?? {}) as PodStatus
   const ready = status.conditions?.find((c) => c.type === 'Ready')
-  const sinceMs = parseTimestampToEpochMs(ready?.lastTransitionTime)
+  const sinceMs = parseTimestampMs(ready?.lastTransitionTime)
   return {
     name: object.metadata.name,
     ordinal,
@@ -91,7 +91,7 @@ export const toObservedPod = (cluster: string, object: KubeObject): ObservedPod 
     isReady: ready?.status === 'True',
     readinessChangedAtMs: Number.isNaN(sinceMs) ? null : sinceMs,
     isTerminating: object.metadata.deletionTimestamp !== undefined,
-    createdAtMs: parseTimestampToEpochMs(object.metadata.creationTimestamp),
+    createdAtMs: parseTimestampMs(object.metadata.creationTimestamp),
     nodeName: (object.spec as { nodeName?: string } | undefined)?.nodeName ?? '',
     ...(status.hostIP === undefined ? {} : { hostIP: status.hostIP }),
     ...containerWaitingStateOf(status),
@@ -100,21 +100,21 @@ export const toObservedPod = (cluster: string, object: KubeObject): ObservedPod 
 
 const containerWaitingStateOf = (
   status: PodStatus,
-): Pick<ObservedPod, 'containerWaitingReason' | 'containerWaitingMessage' | 'lastExitCode'> => {
+): Pick<ObservedPod, 'waitingReason' | 'waitingMessage' | 'lastExitCode'> => {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
   const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
   const lastExitCode = ended?.exitCode ?? null
   if (scheduled?.status === 'False')
     return {
-      containerWaitingReason: scheduled.reason ?? 'Unschedulable',
-      containerWaitingMessage: scheduled.message ?? '',
+      waitingReason: scheduled.reason ?? 'Unschedulable',
+      waitingMessage: scheduled.message ?? '',
       lastExitCode,
     }
   const { reason = '', message = '' } = tracker?.state?.waiting ?? {}
   if (reason === '' || NORMAL_STARTUP_WAIT_REASONS.includes(reason))
-    return { containerWaitingReason: '', lastExitCode }
-  return { containerWaitingReason: reason, containerWaitingMessage: message, lastExitCode }
+    return { waitingReason: '', lastExitCode }
+  return { waitingReason: reason, waitingMessage: message, lastExitCode }
 }
 
 /** Converts a PersistentVolumeClaim to its observed state. Returns null unless it is a replica's volume. */

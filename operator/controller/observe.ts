@@ -11,6 +11,7 @@ import type {
   DriftedObject,
   ObservedCertificate,
   ObservedCluster,
+  ObservedInputs,
   ObservedNetworkKey,
   ObservedPod,
   ObservedReplicaStatus,
@@ -25,7 +26,7 @@ import { firstDriftedFieldPath } from '../resources/drift.ts'
 import { buildDesiredObjects, type SecretGenerators, type StateToPreserve } from '../resources/objects.ts'
 import { readNetworkKeys } from '../resources/secret.ts'
 import { volumeSizeAndClassOf } from '../resources/statefulset.ts'
-import { type ClusterReconcileState, getOrCreateClusterState, type ReconcileContext } from './context.ts'
+import { type ClusterReconcileState, clusterState, type ReconcileContext } from './context.ts'
 import { observeMulticast } from './observe-multicast.ts'
 import {
   countReadyEndpoints,
@@ -37,7 +38,7 @@ import {
   toObservedStatefulSet,
   toObservedVolumeClaim,
 } from './observe-objects.ts'
-import { observeShardClusters, observeSharding, withDrainingShards } from './shards/observe.ts'
+import { observeShardClusters, observeSharding, withDrainingShards } from './observe-shards.ts'
 
 const SERVICE_NAME_LABEL = 'kubernetes.io/service-name'
 
@@ -50,7 +51,7 @@ export const observeCluster = async (
   const shards = observeShardClusters(api, requested)
   const trackerCluster = withDrainingShards(requested, shards)
   const { name, namespace } = trackerCluster.metadata
-  const state = getOrCreateClusterState(context, trackerCluster)
+  const state = clusterState(context, trackerCluster)
   const replicas = selectorLabels(name, 'replica')
   const set = getOwnedObject(api, trackerCluster, 'StatefulSet', name)
   const config = getOwnedObject(api, trackerCluster, 'ConfigMap', configMapName(name))
@@ -97,11 +98,11 @@ export const observeCluster = async (
     observeMulticast(context, trackerCluster, observedSet, placed),
     readPodCreationError(api, trackerCluster, pods.length < (observedSet?.replicas ?? 0) ? set : null),
   ])
-  const seen: Omit<ObservedCluster, 'driftedObjects'> = {
+  const seen: ObservedInputs = {
     ...read,
     members,
     multicast,
-    ...(await observeSharding(shardObserversOf(context), requested, shards, members, placed)),
+    ...(await observeSharding(context, requested, shards, members, placed)),
     podCreationError,
     readyUdpEndpointCount: countReadyEndpoints(udpEndpointSlicesOf(api, trackerCluster)),
     operatorVersion,
@@ -125,15 +126,6 @@ const readPodCreationError = async (
   const controller = jobs.find(isJobWithoutPod) ?? incompleteSet
   return controller === null ? '' : await api.readCreationError(controller)
 }
-
-const shardObserversOf = (context: ReconcileContext) => ({
-  api: context.api,
-  replicaControl: context.replicaControl,
-  keyIdsOf: (shard: TrackerCluster) =>
-    [...getOrCreateClusterState(context, shard).lastReportsByPodName.values()].map(
-      (last) => last.statusReport?.networkKeyIds,
-    ),
-})
 
 const staleCacheReason = (context: ReconcileContext, state: ClusterReconcileState): string | null => {
   const stalled = context.api.kindWithStalledWatch()
@@ -186,7 +178,7 @@ export const existingStateToPreserve = (api: KubernetesApi, resource: TrackerClu
   return {
     volumeClaimTemplate: set === null ? null : volumeSizeAndClassOf(set),
     networkKeys:
-      secret === null ? null : readNetworkKeys(secret, withSpecDefaults(resource.spec, '').networkKey.key),
+      secret === null ? null : readNetworkKeys(secret, withSpecDefaults(resource.spec).networkKey.key),
     certificate: tlsSecret && readCaFromSecret(tlsSecret),
   }
 }
@@ -234,19 +226,19 @@ const readNetworkKeySecret = async (
   state: ClusterReconcileState,
 ): Promise<ObservedNetworkKey | null> => {
   const { name, namespace } = resource.metadata
-  const { secretName, key } = withSpecDefaults(resource.spec, '').networkKey
+  const { secretName, key } = withSpecDefaults(resource.spec).networkKey
   const isOperatorGenerated = secretName === undefined
   const secret = isOperatorGenerated
     ? await getOwnedSecret(api, resource, networkKeySecretName(name))
     : await api.getFromServer('Secret', namespace, secretName)
   if (secret === null) return null
-  const { keysActiveFirst, rotateKeyAnnotationValue, phase } = readNetworkKeys(secret, key)
+  const { keysActiveFirst, rotationId, phase } = readNetworkKeys(secret, key)
   if (keysActiveFirst.length > 0) state.networkKeys = keysActiveFirst
   return {
     secretName: secret.metadata.name,
     isOperatorGenerated,
     keyIds: keysActiveFirst.map((line) => networkKeyId(line, hkdfSync)),
-    rotateKeyAnnotationValue,
+    rotationId,
     phase,
   }
 }
@@ -257,7 +249,7 @@ const readCertificateSecret = async (
   state: ClusterReconcileState,
 ): Promise<ObservedCertificate | null> => {
   const { name, namespace } = resource.metadata
-  const desired = requiredCertificate(name, withSpecDefaults(resource.spec, ''))
+  const desired = requiredCertificate(name, withSpecDefaults(resource.spec))
   if (desired === null) return null
   const { secretName, isOperatorGenerated } = desired
   const secret = isOperatorGenerated
@@ -289,12 +281,11 @@ const fetchAllReplicaStatuses = async (
   state: ClusterReconcileState,
 ): Promise<ObservedReplicaStatus[]> => {
   const names = new Set(observedPods.map((p) => p.name))
-  for (const name of state.lastReportsByPodName.keys())
-    if (!names.has(name)) state.lastReportsByPodName.delete(name)
+  for (const name of state.lastReports.keys()) if (!names.has(name)) state.lastReports.delete(name)
   const queries = observedPods.map(async (pod): Promise<ObservedReplicaStatus> => {
     const address = controlApiAddressOf(resource, pods.find((p) => p.metadata.uid === pod.uid)!)
     if (address !== null && pod.phase === 'Running') await fetchAndCacheReplicaStatus(context, address, state)
-    const lastReport = state.lastReportsByPodName.get(pod.name)
+    const lastReport = state.lastReports.get(pod.name)
     return {
       podName: pod.name,
       ordinal: pod.ordinal,
@@ -317,16 +308,16 @@ const fetchAndCacheReplicaStatus = async (
 ): Promise<void> => {
   try {
     const statusReport = await context.replicaControl.status(address)
-    state.lastReportsByPodName.set(address.podName, {
+    state.lastReports.set(address.podName, {
       podUid: address.podUid,
       statusReport,
       recordedAtMs: context.nowMs(),
       lastRequestError: '',
     })
   } catch (cause) {
-    const before = state.lastReportsByPodName.get(address.podName)
+    const before = state.lastReports.get(address.podName)
     const lastRequestError = cause instanceof Error ? cause.message : String(cause)
-    state.lastReportsByPodName.set(
+    state.lastReports.set(
       address.podName,
       before?.podUid === address.podUid
         ? { ...before, lastRequestError }

@@ -61,7 +61,7 @@ export const reconcilePolicy = async (
   const before = policy.status?.conditions?.find((c) => c.type === 'Ready')
   if (before?.reason !== readyCondition.reason)
     await context.api.recordEvent({
-      regardingObject: found,
+      regarding: found,
       type: readyCondition.isReady ? 'Normal' : 'Warning',
       reason: readyCondition.reason,
       message: readyCondition.message,

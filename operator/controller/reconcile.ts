@@ -1,12 +1,12 @@
 // Reconciles one TrackerCluster: observes, plans one step, executes it and writes the status. The status is
 // written even if the step fails.
 
-import { ApiError, HTTP_CONFLICT, type KubeObject } from '../api/clients.ts'
+import { isWriteConflict, type KubeObject } from '../api/clients.ts'
 import type { ReconcilePlan } from '../api/steps.ts'
 import type { TrackerCluster, TrackerClusterStatus } from '../api/types.ts'
 import { planReconcile } from '../plan/plan.ts'
-import { executeStep, StepFailedError } from './act.ts'
-import { getOrCreateClusterState, namespacedClusterKey, type ReconcileContext } from './context.ts'
+import { executeStep } from './act.ts'
+import { clusterKey, clusterState, type ReconcileContext } from './context.ts'
 import { observeCluster } from './observe.ts'
 import { writeStatusIfChanged } from './status.ts'
 
@@ -25,7 +25,7 @@ export const reconcileCluster = async (
 ): Promise<ReconcileResult> => {
   const found = context.api.getCached('TrackerCluster', namespace, name)
   if (found === null) {
-    context.statesByClusterKey.delete(namespacedClusterKey(namespace, name))
+    context.clusterStates.delete(clusterKey(namespace, name))
     return null
   }
   const seen = await observeCluster(context, found as unknown as TrackerCluster)
@@ -34,16 +34,16 @@ export const reconcileCluster = async (
   let failure: unknown = null
   try {
     resource = await executeStep(context, seen, planned.step)
-    if (planned.step.kind !== 'none') getOrCreateClusterState(context, resource).lastStepError = ''
-    for (const event of planned.events) await context.api.recordEvent({ regardingObject: found, ...event })
+    if (planned.step.kind !== 'none') clusterState(context, resource).lastStepError = ''
+    for (const event of planned.events) await context.api.recordEvent({ regarding: found, ...event })
   } catch (error) {
     failure = error
     const message = errorMessageOf(error)
     // Write conflicts (HTTP 409) are routine, so only other errors are recorded as a Warning event.
-    if (!(error instanceof ApiError && error.code === HTTP_CONFLICT)) {
-      getOrCreateClusterState(context, resource).lastStepError = message
+    if (!isWriteConflict(error)) {
+      clusterState(context, resource).lastStepError = message
       await context.api.recordEvent({
-        regardingObject: found,
+        regarding: found,
         type: 'Warning',
         reason: 'StepFailed',
         message,
@@ -59,9 +59,7 @@ export const reconcileCluster = async (
 }
 
 export const errorMessageOf = (error: unknown): string =>
-  error instanceof StepFailedError || error instanceof ApiError || error instanceof Error
-    ? error.message
-    : String(error)
+  error instanceof Error ? error.message : String(error)
 
 /** Writes the status if it changed, and returns whether it did. */
 const writeClusterStatusIfChanged = async (
@@ -74,7 +72,7 @@ const writeClusterStatusIfChanged = async (
   if (deletionTimestamp !== undefined && finalizers.length === 0) return false
   const done = await writeStatusIfChanged(context, resource as unknown as KubeObject, status)
   if (done === null) return false
-  getOrCreateClusterState(context, resource).recentWrites.recordWrite(
+  clusterState(context, resource).recentWrites.recordWrite(
     { ...done, kind: 'TrackerCluster' },
     context.nowMs(),
   )

@@ -3,12 +3,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { AccessListClient, ObservedAccessList, OperatorManagedSettings } from './access-lists.ts'
+import type { AccessListClient, ManagedSettings, ObservedAccessList } from './access-lists.ts'
 import { createDemoCluster, createRunningDemoPods, createTestContext } from './context.case.ts'
-import { syncClusterSettingsWithSpec } from './settings.ts'
+import { syncSettings } from './settings.ts'
 
 const fakeLeaderSettingsClient = () => {
-  const settings: OperatorManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
+  const settings: ManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
   const requests: string[] = []
   let networks: ObservedAccessList = { isEnabled: true, revision: 7, hexEntries: ['00'.repeat(20)] }
   const lists: Pick<AccessListClient, 'getSettings' | 'setSettings' | 'readList' | 'replaceList'> = {
@@ -37,12 +37,12 @@ test('the passkey mode and denied networks are set from the spec, and not writte
     { leader: 'demo-1', term: 3 },
   )
   createRunningDemoPods(w, 2)
-  await syncClusterSettingsWithSpec(w, lists, 'ns', 'demo')
+  await syncSettings(w, lists, 'ns', 'demo')
   assert.equal(requests[0], 'demo-1 {"passkeys":"required"}')
   assert.match(requests[1]!, /^Networks 0000002020010db8[0]{24} 00000078[0]{20}ffffc0000200$/)
   assert.ok(w.writeAndEventLog.some((line) => line.includes('updated the deny list: 2 networks')))
   w.currentTimeMs += 120_000
-  await syncClusterSettingsWithSpec(w, lists, 'ns', 'demo')
+  await syncSettings(w, lists, 'ns', 'demo')
   assert.equal(requests.length, 2)
 })
 
@@ -51,6 +51,6 @@ test('settings that the spec omits keep their manually set values', async () => 
   const { lists, requests } = fakeLeaderSettingsClient()
   createDemoCluster(w, {}, { leader: 'demo-0', term: 3 })
   createRunningDemoPods(w, 1)
-  await syncClusterSettingsWithSpec(w, lists, 'ns', 'demo')
+  await syncSettings(w, lists, 'ns', 'demo')
   assert.deepEqual(requests, [])
 })

@@ -9,13 +9,13 @@ import { withSpecDefaults } from '../api/defaults.ts'
 import { shardNumberOf } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import type { AccessListClient } from './access-lists.ts'
-import { getOrCreateClusterState, type ReconcileContext, replicaPodsOf } from './context.ts'
+import { clusterState, type ReconcileContext, replicaPodsOf } from './context.ts'
 import { controlApiAddressOf } from './observe.ts'
 
 /** How often the spec's settings are reapplied, which reverts changes made with `skep ctl settings`. */
 const SETTINGS_RESYNC_INTERVAL_MS = 60_000
 
-export const syncClusterSettingsWithSpec = async (
+export const syncSettings = async (
   context: ReconcileContext,
   lists: Pick<AccessListClient, 'getSettings' | 'setSettings' | 'readList' | 'replaceList'>,
   namespace: string,
@@ -27,7 +27,7 @@ export const syncClusterSettingsWithSpec = async (
   const resource = found as unknown as TrackerCluster
   const { spec, status, metadata } = resource
   if (status?.leader === undefined || spec.paused === true || spec.hibernated === true) return
-  const state = getOrCreateClusterState(context, resource)
+  const state = clusterState(context, resource)
   const of = `${metadata.generation} ${status.leader} ${status.term}`
   const { lastSettingsSync: before } = state
   if (
@@ -38,7 +38,7 @@ export const syncClusterSettingsWithSpec = async (
   const pod = replicaPodsOf(context.api, resource).find((p) => p.metadata.name === status.leader)
   const at = pod === undefined ? null : controlApiAddressOf(resource, pod)
   if (at === null) return
-  const { allowPrivate, passkeys } = withSpecDefaults(spec, context.operatorVersion)
+  const { allowPrivate, passkeys } = withSpecDefaults(spec)
   // If the spec omits the passkey mode, keep the value that was set with `skep ctl settings`.
   const desired = { allowPrivate, ...(passkeys === undefined ? {} : { passkeys }) }
   const current = await lists.getSettings(at)
@@ -48,7 +48,7 @@ export const syncClusterSettingsWithSpec = async (
   if (changed.length > 0) {
     await lists.setSettings(at, Object.fromEntries(changed.map((key) => [key, desired[key]])))
     await context.api.recordEvent({
-      regardingObject: found,
+      regarding: found,
       type: 'Normal',
       reason: 'SettingChanged',
       message: `updated settings: ${changed.map((key) => `${key} is ${desired[key]}`).join(', ')}`,
@@ -66,7 +66,7 @@ const syncDeniedNetworks = async (
   context: ReconcileContext,
   lists: Pick<AccessListClient, 'readList' | 'replaceList'>,
   at: ControlApiAddress,
-  regardingObject: KubeObject,
+  regarding: KubeObject,
   networks: readonly string[] | undefined,
 ): Promise<void> => {
   if (networks === undefined) return
@@ -76,5 +76,5 @@ const syncDeniedNetworks = async (
   if (seen.hexEntries.join() === hashes.join()) return
   await lists.replaceList(at, 'Networks', hashes, seen.revision)
   const message = `updated the deny list: ${formatCount(hashes.length, 'network')}`
-  await context.api.recordEvent({ regardingObject, type: 'Normal', reason: 'SettingChanged', message })
+  await context.api.recordEvent({ regarding, type: 'Normal', reason: 'SettingChanged', message })
 }

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
 import { createWorkQueue } from '../kube/queue.ts'
-import { keysToReconcile, startReconcileWorkers } from './workers.ts'
+import { keysToReconcile, runReconcileWorkers } from './workers.ts'
 
 const fakeTrackerCluster = (more: object = {}): KubeObject => ({
   apiVersion: 'skep.dev/v1alpha1',
@@ -67,7 +67,7 @@ test('workers respect the concurrency limit, never reconcile one resource twice 
   const now = new Set<string>()
   let maxConcurrent = 0
   let done = 0
-  const working = startReconcileWorkers(
+  const working = runReconcileWorkers(
     queue,
     2,
     {
@@ -90,17 +90,15 @@ test('workers respect the concurrency limit, never reconcile one resource twice 
     () => assert.fail('no reconcile should fail'),
   )
   for (const key of ['a', 'b', 'c', 'a']) queue.add(key, 0)
-  working.wakeWorkers()
   while (done < 3) {
     await new Promise((resolve) => setImmediate(resolve))
     open.shift()?.()
   }
   queue.add('a', 0)
-  working.wakeWorkers()
   while (!now.has('a')) await new Promise((resolve) => setImmediate(resolve))
   stop.abort()
   let ended = false
-  working.whenStopped.then(() => {
+  working.then(() => {
     ended = true
   })
   await new Promise((resolve) => setImmediate(resolve))

@@ -3,6 +3,7 @@
 
 import type { KubeObject, WatchedKind } from '../api/clients.ts'
 import { BACKUP_NAME_LABEL, CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
+import { CUSTOM_RESOURCE_KINDS } from '../kube/api.ts'
 import type { Clock } from '../kube/clock.ts'
 import type { WorkQueue } from '../kube/queue.ts'
 import type { CacheChange } from '../kube/watch.ts'
@@ -21,13 +22,6 @@ export const parseQueueKey = (key: string): { kind: string; namespace: string; n
   const [kind = '', namespace = '', name = ''] = key.split('/')
   return { kind, namespace, name }
 }
-
-const CUSTOM_RESOURCE_KINDS: readonly string[] = [
-  'TrackerCluster',
-  'TorrentPolicy',
-  'TrackerBackup',
-  'Torrent',
-]
 
 /**
  * Returns the keys to reconcile after a change. Status-only changes to a custom resource are ignored, because
@@ -71,17 +65,18 @@ const serializeWatchedMetadata = ({ metadata, status }: KubeObject): string => {
  * Runs reconciles until the signal is aborted and the running ones have finished. `reconcile` reconciles one
  * key and returns the requeue delay, or null to wait for the next event.
  */
-export const startReconcileWorkers = (
+export const runReconcileWorkers = async (
   queue: WorkQueue,
   workers: number,
   clock: Clock,
   signal: AbortSignal,
   reconcile: (key: string) => Promise<number | null>,
   onFailure: (key: string, error: unknown, waitMs: number) => void,
-): { wakeWorkers(): void; readonly whenStopped: Promise<void> } => {
+): Promise<void> => {
   let sleeping = new AbortController()
   const running = new Set<Promise<void>>()
   const wakeWorkers = (): void => sleeping.abort()
+  queue.onAdd = wakeWorkers
   const one = async (key: string): Promise<void> => {
     try {
       const requeueMs = await reconcile(key)
@@ -91,24 +86,21 @@ export const startReconcileWorkers = (
       onFailure(key, error, queue.markFailed(key, clock.nowMs(), clock.random()))
     }
   }
-  const loop = async (): Promise<void> => {
-    while (!signal.aborted) {
-      sleeping = new AbortController()
-      const key = running.size < workers ? queue.takeDueKey(clock.nowMs()) : null
-      if (key !== null) {
-        const done = one(key).then(() => {
-          running.delete(done)
-          wakeWorkers()
-        })
-        running.add(done)
-        continue
-      }
-      const next =
-        running.size < workers ? (queue.nextDueAtMs() ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
-      const waitMs = Math.min(60_000, Math.max(0, next - clock.nowMs()))
-      await clock.sleep(waitMs, AbortSignal.any([signal, sleeping.signal]))
+  while (!signal.aborted) {
+    sleeping = new AbortController()
+    const key = running.size < workers ? queue.takeDueKey(clock.nowMs()) : null
+    if (key !== null) {
+      const done = one(key).then(() => {
+        running.delete(done)
+        wakeWorkers()
+      })
+      running.add(done)
+      continue
     }
-    await Promise.all(running)
+    const next =
+      running.size < workers ? (queue.nextDueAtMs() ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
+    const waitMs = Math.min(60_000, Math.max(0, next - clock.nowMs()))
+    await clock.sleep(waitMs, AbortSignal.any([signal, sleeping.signal]))
   }
-  return { wakeWorkers, whenStopped: loop() }
+  await Promise.all(running)
 }

@@ -61,7 +61,7 @@ export class ReconcileGuard {
     const message = await this.checkCrds()
     if (message !== '') {
       // The status cannot report this, because writing it would remove the hidden fields.
-      await api.recordEvent({ regardingObject: resource, type: 'Warning', reason: 'OutdatedCRDs', message })
+      await api.recordEvent({ regarding: resource, type: 'Warning', reason: 'OutdatedCRDs', message })
       return RECHECK_INTERVAL_MS
     }
     if (!wereCrdsCurrent || live === null) return CATCH_UP_MS
@@ -76,7 +76,7 @@ export class ReconcileGuard {
   #syncCachedSpec(live: KubeObject): boolean {
     const { namespace = '', name, generation } = live.metadata
     for (const cache of this.#options.api.watchCaches) {
-      const cached = cache.watchTarget.kind === live.kind ? cache.get(namespace, name) : null
+      const cached = cache.target.kind === live.kind ? cache.get(namespace, name) : null
       if (cached === null) continue
       if (isDeepStrictEqual(cached.spec, live.spec)) return true
       if (cached.metadata.generation === generation) cache.replace({ ...cached, spec: live.spec ?? {} })
@@ -95,7 +95,7 @@ export class ReconcileGuard {
     // The resource version is a precondition, so only one of several claims succeeds.
     await api.putStatus(object, { ...cluster.status, operator: identity })
     const message = `the operator ${identity} manages this cluster`
-    await api.recordEvent({ regardingObject: object, type: 'Normal', reason: 'OperatorAssigned', message })
+    await api.recordEvent({ regarding: object, type: 'Normal', reason: 'OperatorAssigned', message })
     return CATCH_UP_MS
   }
 

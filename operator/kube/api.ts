@@ -8,7 +8,6 @@ import {
   HTTP_CONFLICT,
   HTTP_FORBIDDEN,
   HTTP_NOT_FOUND,
-  type KubeEventToRecord,
   type KubeObject,
   type KubernetesApi,
   type WatchedKind,
@@ -26,7 +25,7 @@ const HTTP_UNPROCESSABLE_ENTITY = 422
 const FIELD_MANAGER = 'skep-operator'
 
 /** Skep's custom resource kinds. All their objects are watched, without a label selector. */
-const CUSTOM_RESOURCE_KINDS: readonly WatchedKind[] = [
+export const CUSTOM_RESOURCE_KINDS: readonly WatchedKind[] = [
   'TrackerCluster',
   'TorrentPolicy',
   'TrackerBackup',
@@ -48,8 +47,6 @@ const KINDS_WATCHED_BY_LABEL: readonly WatchedKind[] = [
 export type CachingKubernetesApi = KubernetesApi & {
   /** Keeps the caches up to date until the signal is aborted. */
   runWatches(signal: AbortSignal): Promise<void>
-  /** True once all caches have completed their initial list. */
-  hasSynced(): boolean
   /** Resolves when all caches have completed their initial list. */
   readonly whenSynced: Promise<unknown>
   /** Returns the kinds whose initial list has not completed. */
@@ -86,26 +83,21 @@ export const createCachingKubernetesApi = (
   )
   const cacheOf = (kind: WatchedKind, namespace: string): WatchCache | undefined =>
     watchCaches.find(
-      (c) =>
-        c.watchTarget.kind === kind &&
-        (c.watchTarget.namespace === null || c.watchTarget.namespace === namespace),
+      (c) => c.target.kind === kind && (c.target.namespace === null || c.target.namespace === namespace),
     )
   const events = createEventRecorder(kube, options.reportingInstance, clock)
   return withSecretCache({
     watchCaches,
-    hasSynced: () => watchCaches.every((c) => c.hasSynced()),
     whenSynced: Promise.all(watchCaches.map((c) => c.whenSynced)),
     unsyncedKinds: () => [
-      ...new Set(watchCaches.filter((c) => !c.hasSynced()).map((c) => c.watchTarget.kind as WatchedKind)),
+      ...new Set(watchCaches.filter((c) => !c.hasSynced()).map((c) => c.target.kind as WatchedKind)),
     ],
     async runWatches(signal) {
       await Promise.all(watchCaches.map((c) => c.runListAndWatchLoop(signal)))
     },
     listCached: (kind, namespace, labels = {}) =>
       listCachedObjects(
-        namespace === null
-          ? watchCaches.filter((c) => c.watchTarget.kind === kind)
-          : [cacheOf(kind, namespace)],
+        namespace === null ? watchCaches.filter((c) => c.target.kind === kind) : [cacheOf(kind, namespace)],
         {
           namespace,
           labels,
@@ -113,14 +105,14 @@ export const createCachingKubernetesApi = (
       ),
     getCached: (kind, namespace, name) => cacheOf(kind, namespace)?.get(namespace, name) ?? null,
     kindWithStalledWatch: () =>
-      (watchCaches.find((c) => c.msSinceLastContact() > CACHE_STALE_AFTER_MS)?.watchTarget.kind as
+      (watchCaches.find((c) => c.msSinceLastContact() > CACHE_STALE_AFTER_MS)?.target.kind as
         | WatchedKind
         | undefined) ?? null,
     readClusterScoped: (kind, name) => readClusterScoped(kube, kind, name),
     getFromServer: (kind, namespace, name) => getObjectOrNull(kube, apiPathOf(kind, namespace, name)),
     ...createApiWriteMethods(kube),
     readCreationError: (controller) => readCreationError(kube, controller),
-    recordEvent: (note: KubeEventToRecord) => events.record(note),
+    recordEvent: events.record,
   })
 }
 

@@ -31,22 +31,17 @@ export const updateObservedLease = (
     ? before
     : { lease, versionFirstSeenAtMs: nowMs }
 
-export type ElectionAction =
-  | { readonly kind: 'create' }
-  /** This process already holds the Lease and should renew it. */
-  | { readonly kind: 'renew' }
-  /** This process should acquire the Lease, because it has no holder or has expired. */
-  | { readonly kind: 'take' }
-  | { readonly kind: 'wait' }
+/** `renew`: this process already holds the Lease. `take`: the Lease has no holder or has expired. */
+export type ElectionAction = 'create' | 'renew' | 'take' | 'wait'
 
 export const nextElectionAction = (
   { lease, versionFirstSeenAtMs }: ObservedLease,
   own: string,
   nowMs: number,
 ): ElectionAction => {
-  if (lease === null) return { kind: 'create' }
-  if (lease.holderIdentity === own) return { kind: 'renew' }
+  if (lease === null) return 'create'
+  if (lease.holderIdentity === own) return 'renew'
   if (lease.holderIdentity === '' || nowMs - versionFirstSeenAtMs > lease.durationSeconds * 1000)
-    return { kind: 'take' }
-  return { kind: 'wait' }
+    return 'take'
+  return 'wait'
 }

@@ -41,13 +41,8 @@ export const createEventRecorder = (
   const writeCounts = { failed: 0 }
   const time = (): string => `${new Date().toISOString().slice(0, 23)}000Z`
 
-  const make = async ({
-    regardingObject,
-    type,
-    reason,
-    message,
-  }: KubeEventToRecord): Promise<RecordedEvent> => {
-    const { metadata } = regardingObject
+  const make = async ({ regarding, type, reason, message }: KubeEventToRecord): Promise<RecordedEvent> => {
+    const { metadata } = regarding
     const nowMs = clock.nowMs()
     const suffix = Math.floor(clock.random() * 36 ** EVENT_NAME_SUFFIX_LENGTH)
       .toString(36)
@@ -69,8 +64,8 @@ export const createEventRecorder = (
         reportingController: 'skep.dev/operator',
         reportingInstance: instance,
         regarding: {
-          apiVersion: regardingObject.apiVersion,
-          kind: regardingObject.kind,
+          apiVersion: regarding.apiVersion,
+          kind: regarding.kind,
           name: metadata.name,
           namespace,
           uid: metadata.uid,
@@ -87,7 +82,7 @@ export const createEventRecorder = (
     before.lastWrittenAtMs = clock.nowMs()
     await kube.request({
       method: 'PATCH',
-      path: apiPathOf('Event', note.regardingObject.metadata.namespace ?? 'default', before.name),
+      path: apiPathOf('Event', note.regarding.metadata.namespace ?? 'default', before.name),
       contentType: 'application/merge-patch+json',
       body: { series: { count: before.occurrenceCount, lastObservedTime: time() } },
     })
@@ -96,7 +91,7 @@ export const createEventRecorder = (
   return {
     writeCounts,
     async record(note) {
-      const key = [note.regardingObject.metadata.uid, note.type, note.reason, note.message].join('\n')
+      const key = [note.regarding.metadata.uid, note.type, note.reason, note.message].join('\n')
       const before = recorded.get(key)
       try {
         if (before !== undefined && clock.nowMs() - before.firstRecordedAtMs < EVENT_DEDUP_WINDOW_MS)

@@ -2,7 +2,7 @@
 // loses the Lease, because two operators must never reconcile at the same time. The decision logic is in
 // election.ts.
 
-import { ApiError, HTTP_CONFLICT } from '../api/clients.ts'
+import { isWriteConflict } from '../api/clients.ts'
 import { getObjectOrNull } from './api.ts'
 import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
@@ -53,10 +53,10 @@ export const runLeaderElection = async (
     try {
       watching = updateObservedLease(watching, await readLease(kube, election), clock.nowMs())
       const action = nextElectionAction(watching, election.holderIdentity, clock.nowMs())
-      if (renewedMs !== null && action.kind !== 'renew') return 'lost'
-      if (action.kind !== 'wait') {
+      if (renewedMs !== null && action !== 'renew') return 'lost'
+      if (action !== 'wait') {
         const requestedMs = clock.nowMs()
-        const lease: Lease = await writeLease(kube, election, watching.lease, action.kind !== 'renew')
+        const lease: Lease = await writeLease(kube, election, watching.lease, action !== 'renew')
         watching = updateObservedLease(watching, lease, clock.nowMs())
         // Measure the renew deadline from when the request was sent, since the response may have been
         // delayed.
@@ -148,6 +148,6 @@ const releaseLease = async (kube: Pick<KubeClient, 'request'>, election: Electio
       timeoutMs: LEASE_REQUEST_TIMEOUT_MS,
     })
   } catch (error) {
-    if (!(error instanceof ApiError) || error.code !== HTTP_CONFLICT) throw error
+    if (!isWriteConflict(error)) throw error
   }
 }

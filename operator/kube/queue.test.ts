@@ -9,7 +9,7 @@ test('a resource key that is queued several times is dequeued once', () => {
   const queue = createWorkQueue()
   queue.add('a', 0)
   queue.add('a', 1)
-  queue.addDueAt('a', 50)
+  queue.add('a', 50)
   assert.equal(queue.takeDueKey(100), 'a')
   assert.equal(queue.takeDueKey(100), null)
 })
@@ -26,9 +26,9 @@ test('a key added while it is being processed is returned again only after it is
 
 test('a key scheduled twice keeps the earlier time, and the most overdue key is returned first', () => {
   const queue = createWorkQueue()
-  queue.addDueAt('late', 100)
-  queue.addDueAt('late', 30)
-  queue.addDueAt('early', 20)
+  queue.add('late', 100)
+  queue.add('late', 30)
+  queue.add('early', 20)
   assert.equal(queue.nextDueAtMs(), 20)
   assert.equal(queue.takeDueKey(10), null)
   assert.equal(queue.takeDueKey(200), 'early')
@@ -72,7 +72,7 @@ test('no key is lost or processed concurrently, for any sequence of operations',
       for (const [what, key, ms] of steps) {
         now += ms
         if (what === 'add') queue.add(key, now)
-        if (what === 'later') queue.addDueAt(key, now + ms)
+        if (what === 'later') queue.add(key, now + ms)
         if (what === 'add' || what === 'later') pending.add(key)
         if (what === 'take') {
           const taken = queue.takeDueKey(now)

@@ -3,10 +3,13 @@
 // callers pass in the time and use `nextDueAtMs` to decide how long to sleep.
 
 export type WorkQueue = {
-  /** Makes the key due now. If it is being processed, it becomes due again afterwards. */
-  add(key: string, nowMs: number): void
-  /** Makes the key due at `atMs`, unless it is already due earlier. */
-  addDueAt(key: string, atMs: number): void
+  /**
+   * Makes the key due at `atMs`, unless it is already due earlier. If it is being processed, it becomes due
+   * again afterwards.
+   */
+  add(key: string, atMs: number): void
+  /** Called after each `add`. The workers set it, so that they wake up. */
+  onAdd?: () => void
   /**
    * Returns the most overdue key, or null if none is due. The caller must then call `markSucceeded` or
    * `markFailed`.
@@ -22,32 +25,19 @@ export type WorkQueue = {
    * `random` is a random number from 0 to 1 for jitter.
    */
   markFailed(key: string, nowMs: number, random: number): number
-  /** Drops the key of a deleted resource. */
-  removeKey(key: string): void
   /** Returns when the next key is due, or null if none is queued. */
   nextDueAtMs(): number | null
   /** Returns the number of queued keys, whether due or delayed. */
-  queuedKeyCount(): number
+  size(): number
 }
 
-export type RetryBackoff = { readonly initialDelayMs: number; readonly maxDelayMs: number }
-
-const DEFAULT_RETRY_BACKOFF: RetryBackoff = { initialDelayMs: 500, maxDelayMs: 60_000 }
-
-export const createWorkQueue = ({
-  initialDelayMs,
-  maxDelayMs,
-}: RetryBackoff = DEFAULT_RETRY_BACKOFF): WorkQueue => {
+export const createWorkQueue = ({ initialDelayMs = 500, maxDelayMs = 60_000 } = {}): WorkQueue => {
   const due = new Map<string, number>()
   /** Keys being reconciled, mapped to the time at which they are due again, or to null if they are not. */
   const running = new Map<string, number | null>()
   const failures = new Map<string, number>()
   const sooner = (a: number | null | undefined, b: number): number => (a == null ? b : Math.min(a, b))
 
-  const addDueAt = (key: string, atMs: number): void => {
-    if (running.has(key)) running.set(key, sooner(running.get(key), atMs))
-    else due.set(key, sooner(due.get(key), atMs))
-  }
   const end = (key: string, againAtMs: number | null): void => {
     const meanwhile = running.get(key)
     running.delete(key)
@@ -55,8 +45,11 @@ export const createWorkQueue = ({
     if (at !== null) due.set(key, sooner(due.get(key), at))
   }
   return {
-    add: addDueAt,
-    addDueAt,
+    add(key, atMs) {
+      if (running.has(key)) running.set(key, sooner(running.get(key), atMs))
+      else due.set(key, sooner(due.get(key), atMs))
+      this.onAdd?.()
+    },
     takeDueKey(nowMs) {
       let found: string | null = null
       for (const [key, at] of due) if (at <= nowMs && (found === null || at < due.get(found)!)) found = key
@@ -79,11 +72,7 @@ export const createWorkQueue = ({
       end(key, nowMs + waitMs)
       return waitMs
     },
-    removeKey(key) {
-      due.delete(key)
-      failures.delete(key)
-    },
     nextDueAtMs: () => (due.size === 0 ? null : Math.min(...due.values())),
-    queuedKeyCount: () => due.size,
+    size: () => due.size,
   }
 }

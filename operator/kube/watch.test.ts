@@ -135,7 +135,7 @@ test('a closed watch resumes from the last resource version or bookmark without 
   w.stream().end()
   await flushPendingAsyncWork()
   assert.equal(w.lastAsked().get('resourceVersion'), '42')
-  assert.equal(w.cache.watchListAndErrorCounts.lists, 1)
+  assert.equal(w.cache.counts.lists, 1)
   await w.stop()
 })
 
@@ -150,7 +150,7 @@ test('relists after 410 Gone and reports the objects added and deleted in betwee
   await flushPendingAsyncWork()
   assert.deepEqual(w.changes, ['gone b', 'put d'])
   assert.equal(w.lastAsked().get('resourceVersion'), '90')
-  assert.equal(w.cache.watchListAndErrorCounts.errors, 1)
+  assert.equal(w.cache.counts.errors, 1)
   assert.match(w.errors[0]!, /too old/)
   await w.stop()
 })
@@ -163,12 +163,12 @@ test('a watch that receives nothing is restarted, and BOOKMARK events prevent th
     w.stream().send('BOOKMARK', { metadata: { resourceVersion: String(50 + i) } })
     await flushPendingAsyncWork()
   }
-  assert.equal(w.cache.watchListAndErrorCounts.watches, 1)
+  assert.equal(w.cache.counts.watches, 1)
   for (let i = 0; i < 4; i++) {
     w.clock.advance(50_000)
     await flushPendingAsyncWork()
   }
-  assert.ok(w.cache.watchListAndErrorCounts.watches >= 2)
+  assert.ok(w.cache.counts.watches >= 2)
   assert.equal(w.lastAsked().get('resourceVersion'), '54')
   await w.stop()
 })
@@ -185,19 +185,12 @@ test('retries with backoff while the server is unreachable, and reports the time
   assert.ok(w.cache.msSinceLastContact() > CACHE_STALE_AFTER_MS)
   assert.ok(w.cache.msSinceContactOrAttempt() < 30_000, 'the cache keeps retrying the watch')
   // Backoff doubles from 200 ms to 15 s, which gives about 25 attempts in five minutes.
-  assert.ok(
-    w.cache.watchListAndErrorCounts.watches < 40,
-    `${w.cache.watchListAndErrorCounts.watches} watch attempts`,
-  )
+  assert.ok(w.cache.counts.watches < 40, `${w.cache.counts.watches} watch attempts`)
   assert.deepEqual(w.names(), ['a@5', 'b@6'])
   w.refuse(null)
   w.clock.advance(20_000)
   await flushPendingAsyncWork()
   assert.equal(w.cache.msSinceLastContact() < 1000, true)
-  assert.equal(
-    w.cache.watchListAndErrorCounts.lists,
-    1,
-    'after a connection error, the watch resumes without listing again',
-  )
+  assert.equal(w.cache.counts.lists, 1, 'after a connection error, the watch resumes without listing again')
   await w.stop()
 })

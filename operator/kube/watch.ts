@@ -40,21 +40,21 @@ type ListPage = {
 const namespacedNameOf = ({ metadata }: KubeObject): string => `${metadata.namespace ?? ''}/${metadata.name}`
 
 export class WatchCache {
-  readonly watchTarget: WatchTarget
+  readonly target: WatchTarget
   /** Numbers of watches started, lists and errors, for metrics. */
-  readonly watchListAndErrorCounts = { watches: 0, lists: 0, errors: 0 }
+  readonly counts = { watches: 0, lists: 0, errors: 0 }
   readonly #firstSync = Promise.withResolvers<void>()
   readonly whenSynced = this.#firstSync.promise
-  readonly #kubeClient: Pick<KubeClient, 'request' | 'streamLines'>
+  readonly #kube: Pick<KubeClient, 'request' | 'streamLines'>
   readonly #clock: Clock
   readonly #onChange: (change: CacheChange) => void
   readonly #onError: (message: string) => void
-  readonly #objectsByNamespacedName = new Map<string, KubeObject>()
+  readonly #objects = new Map<string, KubeObject>()
   #hasCompletedInitialList = false
-  #lastServerContactAtMs: number
-  #lastWatchAttemptAtMs: number
+  #lastContactMs: number
+  #lastAttemptMs: number
   /** Resource version to watch from. Null if a list is needed first. */
-  #resumeResourceVersion: string | null = null
+  #resourceVersion: string | null = null
 
   constructor(
     kube: Pick<KubeClient, 'request' | 'streamLines'>,
@@ -63,25 +63,25 @@ export class WatchCache {
     onChange: (change: CacheChange) => void,
     onError: (message: string) => void,
   ) {
-    this.#kubeClient = kube
-    this.watchTarget = target
+    this.#kube = kube
+    this.target = target
     this.#clock = clock
     this.#onChange = onChange
     this.#onError = onError
-    this.#lastServerContactAtMs = this.#lastWatchAttemptAtMs = clock.nowMs()
+    this.#lastContactMs = this.#lastAttemptMs = clock.nowMs()
   }
 
   get(namespace: string, name: string): KubeObject | null {
-    return this.#objectsByNamespacedName.get(`${namespace}/${name}`) ?? null
+    return this.#objects.get(`${namespace}/${name}`) ?? null
   }
 
   /** Replaces a cached object without a notification. */
   replace(object: KubeObject): void {
-    this.#objectsByNamespacedName.set(namespacedNameOf(object), object)
+    this.#objects.set(namespacedNameOf(object), object)
   }
 
   allObjects(): Iterable<KubeObject> {
-    return this.#objectsByNamespacedName.values()
+    return this.#objects.values()
   }
 
   /** True once the initial list has completed. */
@@ -91,12 +91,12 @@ export class WatchCache {
 
   /** Returns the milliseconds since the last contact with the server. */
   msSinceLastContact(): number {
-    return this.#clock.nowMs() - this.#lastServerContactAtMs
+    return this.#clock.nowMs() - this.#lastContactMs
   }
 
   /** Returns the milliseconds since the API server last responded or a watch was last attempted. */
   msSinceContactOrAttempt(): number {
-    return this.#clock.nowMs() - Math.max(this.#lastServerContactAtMs, this.#lastWatchAttemptAtMs)
+    return this.#clock.nowMs() - Math.max(this.#lastContactMs, this.#lastAttemptMs)
   }
 
   /** Lists and watches objects to keep the cache current, until the signal is aborted. Never rejects. */
@@ -104,25 +104,25 @@ export class WatchCache {
     let failures = 0
     while (!signal.aborted)
       try {
-        this.#lastWatchAttemptAtMs = this.#clock.nowMs()
-        if (this.#resumeResourceVersion === null) await this.#relistAllObjects()
+        this.#lastAttemptMs = this.#clock.nowMs()
+        if (this.#resourceVersion === null) await this.#relistAllObjects()
         await this.#watchForChanges(signal)
         failures = 0
       } catch (error) {
-        this.watchListAndErrorCounts.errors++
+        this.counts.errors++
         // After a connection error, resume from the same resource version. After any other error, such as
         // 410 Gone, relist to find the missed changes.
-        if (!(error instanceof ApiError) || error.code !== 0) this.#resumeResourceVersion = null
+        if (!(error instanceof ApiError) || error.code !== 0) this.#resourceVersion = null
         if (!signal.aborted)
-          this.#onError(`${this.watchTarget.kind}: ${error instanceof Error ? error.message : String(error)}`)
+          this.#onError(`${this.target.kind}: ${error instanceof Error ? error.message : String(error)}`)
         const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
         await this.#clock.sleep(backoffMs * (0.5 + this.#clock.random() / 2), signal)
       }
   }
 
   async #relistAllObjects(): Promise<void> {
-    this.watchListAndErrorCounts.lists++
-    const { kind } = this.watchTarget
+    this.counts.lists++
+    const { kind } = this.target
     const current = new Map<string, KubeObject>()
     let page: ListPage | undefined
     do {
@@ -130,32 +130,29 @@ export class WatchCache {
         limit: String(OBJECTS_PER_LIST_PAGE),
         continue: page?.metadata.continue ?? '',
       })
-      page = (await this.#kubeClient.request({ method: 'GET', path })) as ListPage
+      page = (await this.#kube.request({ method: 'GET', path })) as ListPage
       // Add `kind` and `apiVersion` to each object, because the API server omits them from list items.
       for (const item of page.items)
         current.set(namespacedNameOf(item), { ...item, kind, apiVersion: apiVersionOf(kind) })
     } while (page.metadata.continue)
-    for (const [key, object] of this.#objectsByNamespacedName)
-      if (!current.has(key)) this.#removeObjectAndNotify(object)
+    for (const [key, object] of this.#objects) if (!current.has(key)) this.#removeObjectAndNotify(object)
     for (const [key, object] of current)
-      if (
-        this.#objectsByNamespacedName.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion
-      )
+      if (this.#objects.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion)
         this.#storeObjectAndNotify(object)
-    this.#resumeResourceVersion = page.metadata.resourceVersion
+    this.#resourceVersion = page.metadata.resourceVersion
     this.#hasCompletedInitialList = true
     this.#firstSync.resolve()
-    this.#lastServerContactAtMs = this.#clock.nowMs()
+    this.#lastContactMs = this.#clock.nowMs()
   }
 
   async #watchForChanges(signal: AbortSignal): Promise<void> {
-    this.watchListAndErrorCounts.watches++
+    this.counts.watches++
     const clock = this.#clock
     const stop = new AbortController()
     const end = AbortSignal.any([signal, stop.signal])
     let lineMs = clock.nowMs()
     const onContact = (): void => {
-      lineMs = this.#lastServerContactAtMs = clock.nowMs()
+      lineMs = this.#lastContactMs = clock.nowMs()
     }
     const idleTimer = (async () => {
       while (!end.aborted) {
@@ -166,12 +163,12 @@ export class WatchCache {
     const path = this.#collectionPathWithQuery({
       watch: 'true',
       allowWatchBookmarks: 'true',
-      resourceVersion: this.#resumeResourceVersion!,
+      resourceVersion: this.#resourceVersion!,
       timeoutSeconds: String(Math.round(240 + 120 * clock.random())),
     })
     let eventError: unknown = null
     try {
-      await this.#kubeClient.streamLines(path, end, onContact, (line) => {
+      await this.#kube.streamLines(path, end, onContact, (line) => {
         onContact()
         try {
           this.#handleWatchEvent(JSON.parse(line) as WatchEvent)
@@ -191,24 +188,23 @@ export class WatchCache {
 
   #handleWatchEvent({ type, object }: WatchEvent): void {
     if (type === 'ERROR') throw new ApiError(object.code ?? 0, object.message ?? 'the watch failed')
-    this.#resumeResourceVersion = object.metadata.resourceVersion ?? this.#resumeResourceVersion
+    this.#resourceVersion = object.metadata.resourceVersion ?? this.#resourceVersion
     if (type === 'DELETED') this.#removeObjectAndNotify(object)
     else if (type !== 'BOOKMARK') this.#storeObjectAndNotify(object)
   }
 
   #storeObjectAndNotify(object: KubeObject): void {
-    this.#objectsByNamespacedName.set(namespacedNameOf(object), object)
+    this.#objects.set(namespacedNameOf(object), object)
     this.#onChange({ type: 'put', object })
   }
 
   #removeObjectAndNotify(object: KubeObject): void {
-    if (this.#objectsByNamespacedName.delete(namespacedNameOf(object)))
-      this.#onChange({ type: 'gone', object })
+    if (this.#objects.delete(namespacedNameOf(object))) this.#onChange({ type: 'gone', object })
   }
 
   /** Returns the path of the collection with the label selector and the non-empty `parameters`. */
   #collectionPathWithQuery(parameters: Record<string, string>): string {
-    const { kind, namespace, labelSelector } = this.watchTarget
+    const { kind, namespace, labelSelector } = this.target
     const query = Object.entries({ labelSelector, ...parameters }).filter(([, value]) => value !== '')
     return `${apiPathOf(kind, namespace)}?${new URLSearchParams(query)}`
   }

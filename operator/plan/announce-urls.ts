@@ -6,7 +6,7 @@ import type { ObservedService } from '../api/observed.ts'
 import type { PlannerView } from './view.ts'
 
 /** Returns the announce URLs that follow from the option `public-url`, or none if it is not set. */
-export function configuredAnnounceUrls({ options, services, tls }: SpecWithDefaults): string[] {
+function configuredAnnounceUrls({ options, services, tls }: SpecWithDefaults): string[] {
   const values = String(options['public-url'] ?? '')
     .split(/\s*,\s*/)
     .filter(isPublicUrl)

@@ -189,7 +189,7 @@ const parsePodsLine = (lines: CaseLinesByKeyword, nowMs: number): ObservedPod[] 
       isTerminating: of('deleting') !== undefined,
       createdAtMs: nowMs - (of('created') === undefined ? 3_600_000 : parseDurationMs(of('created')!)),
       nodeName: of('pending') === undefined ? `node${of('node') ?? ordinal}` : '',
-      containerWaitingReason: of('waiting') ?? '',
+      waitingReason: of('waiting') ?? '',
       lastExitCode: of('exit') === undefined ? null : Number(of('exit')),
     }
   })
@@ -210,7 +210,7 @@ const parseRaftLine = (lines: CaseLinesByKeyword): CaseRaftMember[] =>
         ordinal,
         isVoter: of('voter') !== undefined,
         isLeader,
-        lagInLogEntries: isLeader ? 0 : Number(of('lag') ?? 0),
+        lagEntries: isLeader ? 0 : Number(of('lag') ?? 0),
         lastContactMsAgo: isLeader
           ? 0
           : of('unreachable') === undefined
@@ -265,7 +265,6 @@ const statusReportFromCase = (
     )
       throw new Error(`unknown report flag "${key}"`)
   const me = raft.find((m) => m.ordinal === ordinal)
-  const leader = raft.find((m) => m.isLeader)
   const joining = of('joining') !== undefined
   const versionLine = lines.get('version') ?? '1.2.0'
   const version = versionLine.includes(':')
@@ -289,12 +288,10 @@ const statusReportFromCase = (
     clusterID: joining ? '' : (of('cluster') ?? 'c1'),
     memberID: of('id') ?? me?.id ?? (of('voters') === undefined ? '0' : String(100 + ordinal)),
     isLeader: (me?.isLeader ?? false) || of('leader') !== undefined,
-    leaderID: leader?.id ?? '0',
     term: Number(of('term') ?? 3),
     commitIndex: Number(of('commit') ?? 1000),
     lastLogIndex: Number(of('last') ?? 1000),
     isMembershipChanging: of('changing') !== undefined,
-    membershipPendingReason: '',
     removalReason: of('removed') === undefined ? '' : of('removed') || 'removed by entry 77',
     members: reportedVoters > 0 ? others : raft,
     certificate: loadedCertificateFromCase(lines),
@@ -312,7 +309,7 @@ const DEFAULT_RAFT_VOTER: RaftMember = {
   id: '0',
   name: '',
   isVoter: true,
-  lagInLogEntries: null,
+  lagEntries: null,
   lastContactMsAgo: null,
   replacedMemberID: '0',
   isDiskFailing: false,
@@ -382,7 +379,7 @@ const parseNetworkKeyLine = (lines: CaseLinesByKeyword): ObservedCluster['networ
     secretName: of('secret') ?? `${TEST_CLUSTER_NAME}-network-key`,
     isOperatorGenerated: of('secret') === undefined,
     keyIds: (of('names') ?? (line === 'empty' ? '' : 'a')).split(' ').filter((n) => n !== ''),
-    rotateKeyAnnotationValue: of('rotation') ?? '',
+    rotationId: of('rotation') ?? '',
     phase: (of('phase') ?? 'Done') as 'Adding' | 'Swapping' | 'Done',
   }
 }
@@ -448,7 +445,7 @@ const parseMulticastLine = (lines: CaseLinesByKeyword): ObservedCluster['multica
 }
 
 const observedCertificateFromCase = (lines: CaseLinesByKeyword): ObservedCluster['certificate'] => {
-  const spec = withSpecDefaults(parseSpecLine(lines.get('spec') ?? ''), '')
+  const spec = withSpecDefaults(parseSpecLine(lines.get('spec') ?? ''))
   const all = parseTokens(lines.get('certificates') ?? '')
   const required = requiredCertificate(TEST_CLUSTER_NAME, spec)
   return required && { ...required, error: all.find((w) => w.key === 'tls')?.value ?? '' }
@@ -516,8 +513,7 @@ const formatStep = (step: ReconcileStep): string => {
   const parts = Object.entries(rest).map(([key, v]) => {
     if (key === 'objectDecisions') {
       const d = v as OwnedObjectDecisions
-      const lead =
-        d.serviceTargetPodOrdinals.length === 0 ? '' : ` targets=${d.serviceTargetPodOrdinals.join(',')}`
+      const lead = d.serviceTargets.length === 0 ? '' : ` targets=${d.serviceTargets.join(',')}`
       const modes = d.clientTlsMode === 'off' ? [] : [`tls=${d.clientTlsMode}`]
       const more = [lead, ...(d.hasMulticastSidecar ? ['multicast'] : []), ...modes].join(' ')
       return `bootstrap=${d.bootstrapMode} size=${d.replicasWhenNotHibernated}${kind === 'apply' ? ` replicas=${d.statefulSetReplicas}` : ''}${more}`

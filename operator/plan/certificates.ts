@@ -4,38 +4,33 @@
 
 import { withSpecDefaults } from '../api/defaults.ts'
 import { replicaPodName } from '../api/names.ts'
-import type { LoadedCertificateStatus, ObservedCertificate, ObservedCluster } from '../api/observed.ts'
-import type { Condition, TlsMode } from '../api/types.ts'
+import type { LoadedCertificateStatus, ObservedCertificate, ObservedInputs } from '../api/observed.ts'
+import type { TlsMode } from '../api/types.ts'
+import { type ConditionState, conditionState } from '../api/types.ts'
 import { formatRfc3339 } from '../api/units.ts'
 import type { PlannerDecision, PlannerView } from './view.ts'
 
 /** A certificate that expires within this time (14 days) sets the CertificatesReady condition to False. */
 const EXPIRY_WARNING_PERIOD_MS = 14 * 86_400_000
 
-type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
-type TlsDecisionInput = Pick<
-  ObservedCluster,
-  'trackerCluster' | 'statefulSet' | 'certificate' | 'operatorVersion'
->
-
 /**
  * Returns the TLS mode for the pod template. TLS that is already enabled stays enabled if its Secret
  * disappears, because the replicas have loaded the certificate.
  */
-export const decideTlsMode = (observed: TlsDecisionInput): TlsMode => {
+export const decideTlsMode = (observed: ObservedInputs): TlsMode => {
   const { trackerCluster, certificate, statefulSet } = observed
   if (certificate === null) return 'off'
   // An operator-generated Secret is always created before the pods.
   const isUsable = certificate.isOperatorGenerated || certificate.error === ''
   const isEnabled = statefulSet !== null && statefulSet.clientTlsMode !== 'off'
-  return isUsable || isEnabled ? withSpecDefaults(trackerCluster.spec, '').tls.mode : 'off'
+  return isUsable || isEnabled ? withSpecDefaults(trackerCluster.spec).tls.mode : 'off'
 }
 
 /**
  * Returns a False CertificatesReady condition if the pods cannot be given a certificate that the spec
  * requires, and otherwise null.
  */
-const missingCertificateCondition = (observed: TlsDecisionInput): ConditionState | null => {
+const missingCertificateCondition = (observed: ObservedInputs): ConditionState | null => {
   if (observed.certificate === null || decideTlsMode(observed) !== 'off') return null
   const { secretName, error } = observed.certificate
   return {
@@ -46,13 +41,13 @@ const missingCertificateCondition = (observed: TlsDecisionInput): ConditionState
 }
 
 /** True unless a missing certificate blocks the creation of the StatefulSet. */
-export const certificatesAllowPodStart = (observed: TlsDecisionInput): boolean =>
+export const certificatesAllowPodStart = (observed: ObservedInputs): boolean =>
   observed.statefulSet !== null || missingCertificateCondition(observed) === null
 
 export const waitForCertificate = (v: PlannerView): PlannerDecision | null => {
-  const conditionState = v.observed.statefulSet === null ? missingCertificateCondition(v.observed) : null
-  if (conditionState === null) return null
-  const message = `waiting for a certificate before starting the cluster: ${conditionState.message}`
+  const missing = v.observed.statefulSet === null ? missingCertificateCondition(v.observed) : null
+  if (missing === null) return null
+  const message = `waiting for a certificate before starting the cluster: ${missing.message}`
   return { step: { kind: 'none' }, reason: 'WaitingForCertificate', message }
 }
 
@@ -71,7 +66,7 @@ export const certificatesReadyCondition = (v: PlannerView): ConditionState | nul
       'SecretMissing',
       `Secret ${certificate.secretName} ${certificate.error}: new pods cannot start`,
     )
-  const used = [...v.statusReportsByOrdinal].flatMap(([ordinal, r]) =>
+  const used = [...v.reports].flatMap(([ordinal, r]) =>
     r.certificate === null ? [] : [{ ...r.certificate, ordinal }],
   )
   const unreadable = used.find((c) => c.error !== '')
@@ -102,13 +97,3 @@ const certificateExpiryCondition = (
     return conditionState('False', 'ExpiresSoon', `${until}${hint}`)
   return conditionState('True', 'Valid', until)
 }
-
-const conditionState = (
-  status: ConditionState['status'],
-  reason: string,
-  message: string,
-): ConditionState => ({
-  status,
-  reason,
-  message,
-})

@@ -1,10 +1,12 @@
 // Computes a cluster's conditions and the rest of its status. To avoid a status write on every reconcile,
 // fast-changing numbers are rounded and timestamps are reported instead of durations.
 
+import { formatCount } from '@skep/wire/format.ts'
 import { replicaPodLabelSelector } from '../api/labels.ts'
 import type { ReplicaStatusReport } from '../api/observed.ts'
 import type { Condition, ConditionType, MemberStatusEntry, TrackerClusterStatus } from '../api/types.ts'
-import { formatRfc3339, majorityOf, parseTimestampToEpochMs } from '../api/units.ts'
+import { type ConditionState, conditionState } from '../api/types.ts'
+import { formatRfc3339, majorityOf, parseTimestampMs } from '../api/units.ts'
 import { externalAnnounceUrls } from './announce-urls.ts'
 import { certificatesReadyCondition } from './certificates.ts'
 import { servicesReadyCondition, votersSpreadCondition } from './infrastructure.ts'
@@ -14,13 +16,12 @@ import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
 import { orProblemOfOtherShard } from './shards/status.ts'
 import {
   countReadyPods,
-  formatCountWithNoun,
   joinNames,
-  memberOfPodOrdinal,
+  memberOfPod,
   needsSurgePod,
   type PlannerDecision,
   type PlannerView,
-  podNameOfOrdinal,
+  podNameOf,
   tolerableVoterFailures,
   votersOf,
 } from './view.ts'
@@ -40,17 +41,6 @@ const ONCE_READY_REASON_PATTERN =
 /** Matches the planner's reason codes that indicate a problem and set the Degraded condition. */
 const DEGRADED_REASON_PATTERN =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
-
-type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
-const conditionState = (
-  status: ConditionState['status'],
-  reason: string,
-  message: string,
-): ConditionState => ({
-  status,
-  reason,
-  message,
-})
 
 export const computeClusterConditions = (
   v: PlannerView,
@@ -112,9 +102,9 @@ const readyCondition = (v: PlannerView): ConditionState => {
   const readyCount = countReadyPods(v)
   if (v.clusterID === null)
     return conditionState('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
-  if (v.spec.hibernated && v.podsByOrdinal.size === 0)
+  if (v.spec.hibernated && v.pods.size === 0)
     return conditionState('False', 'Hibernated', 'the cluster is hibernated: spec.hibernated is set')
-  if (v.leader === null && readyCount > 0 && v.statusReportsByOrdinal.size < v.podsByOrdinal.size)
+  if (v.leader === null && readyCount > 0 && v.reports.size < v.pods.size)
     return conditionState(
       'Unknown',
       'ControlAPIUnreachable',
@@ -133,7 +123,7 @@ const readyCondition = (v: PlannerView): ConditionState => {
     return conditionState(
       'False',
       'Forming',
-      `${readyCount} of ${formatCountWithNoun(v.desiredScale.replicas, 'replica')} ready, ${votersOf(v).length} of ${formatCountWithNoun(v.desiredVoterCount, 'voter')}`,
+      `${readyCount} of ${formatCount(v.desiredScale.replicas, 'replica')} ready, ${votersOf(v).length} of ${formatCount(v.desiredVoterCount, 'voter')}`,
     )
   if (readyCount === 0)
     return conditionState(
@@ -144,7 +134,7 @@ const readyCondition = (v: PlannerView): ConditionState => {
   return conditionState(
     'True',
     'Serving',
-    `${v.leader.podName} is the leader, ${formatCountWithNoun(readyCount, 'replica')} ready to serve clients`,
+    `${v.leader.podName} is the leader, ${formatCount(readyCount, 'replica')} ready to serve clients`,
   )
 }
 
@@ -165,41 +155,39 @@ const degradedCondition = (v: PlannerView, decision: PlannerDecision): Condition
     return conditionState('True', 'PodCreationFailed', v.observed.podCreationError)
   if (DEGRADED_REASON_PATTERN.test(decision.reason))
     return conditionState('True', decision.reason, decision.message)
-  const silent = [...v.unreachableSinceMsByOrdinal].filter(
-    ([i]) => v.podsByOrdinal.has(i) || memberOfPodOrdinal(v, i) !== null,
-  )
+  const silent = [...v.unreachableSinceMs].filter(([i]) => v.pods.has(i) || memberOfPod(v, i) !== null)
   // A member counts as unreachable after 15 s. A pod that has not joined yet gets two minutes, since it may
   // still be pulling its image.
   const unreachable = silent.filter(
-    ([i, since]) => v.nowMs - since >= (memberOfPodOrdinal(v, i) === null ? 120_000 : 15_000),
+    ([i, since]) => v.nowMs - since >= (memberOfPod(v, i) === null ? 120_000 : 15_000),
   )
   for (const [ordinal, since] of unreachable) {
     const why = whyPodCannotStart(v, ordinal)
     return conditionState(
       'True',
       why === null ? 'MemberLost' : 'PodCannotStart',
-      `${podNameOfOrdinal(v, ordinal)} has been unreachable since ${formatRfc3339(since)}${why === null ? '' : `; ${why}`}`,
+      `${podNameOf(v, ordinal)} has been unreachable since ${formatRfc3339(since)}${why === null ? '' : `; ${why}`}`,
     )
   }
   const partitioned = v.raftMembers.find(
-    (m) => !m.isReachableFromLeader && m.podOrdinal !== null && v.statusReportsByOrdinal.has(m.podOrdinal),
+    (m) => !m.isReachableFromLeader && m.podOrdinal !== null && v.reports.has(m.podOrdinal),
   )
   if (
     partitioned !== undefined &&
-    memberOfPodOrdinal(v, partitioned.podOrdinal!)?.isReachableFromLeader !== true &&
-    v.statusReportsByOrdinal.get(partitioned.podOrdinal!)!.bootstrapPendingReason === ''
+    memberOfPod(v, partitioned.podOrdinal!)?.isReachableFromLeader !== true &&
+    v.reports.get(partitioned.podOrdinal!)!.bootstrapPendingReason === ''
   )
     return conditionState(
       'True',
       'MemberPartitioned',
       `${partitioned.name} is reachable from the operator, but not from the leader (${v.leader!.podName})`,
     )
-  for (const ordinal of v.podsByOrdinal.keys()) {
+  for (const ordinal of v.pods.keys()) {
     const why = whyPodCannotStart(v, ordinal)
     if (
       why !== null &&
-      v.podsByOrdinal.get(ordinal)?.isReady === false &&
-      !/^(ContainerCreating|PodInitializing)$/.test(v.podsByOrdinal.get(ordinal)!.containerWaitingReason)
+      v.pods.get(ordinal)?.isReady === false &&
+      !/^(ContainerCreating|PodInitializing)$/.test(v.pods.get(ordinal)!.waitingReason)
     )
       return conditionState('True', 'PodCannotStart', why)
   }
@@ -216,14 +204,14 @@ const capacityCondition = (v: PlannerView): ConditionState => {
       'DiskWriteFailed',
       `${disk} cannot write to its disk: new peers are rejected while it is the leader`,
     )
-  if (v.desiredScale.swarmTableFullWarning !== '')
-    return conditionState('True', 'TableNearlyFull', v.desiredScale.swarmTableFullWarning)
+  if (v.desiredScale.tableFullWarning !== '')
+    return conditionState('True', 'TableNearlyFull', v.desiredScale.tableFullWarning)
   const maxReplicas = maxSchedulableReplicas(v.observed, v.spec)
   if (v.spec.autoscaling === undefined && v.spec.replicas > maxReplicas)
     return conditionState(
       'True',
       'TooFewNodes',
-      `the spec requests ${formatCountWithNoun(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
+      `the spec requests ${formatCount(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
     )
   const full = nameOfFirstMatchingReplica(v, (r) => r.swarmTableUsedFraction > 0.95)
   if (full !== undefined)
@@ -238,10 +226,10 @@ const capacityCondition = (v: PlannerView): ConditionState => {
 const nameOfFirstMatchingReplica = (
   v: PlannerView,
   fits: (r: ReplicaStatusReport) => boolean,
-): string | undefined => [...v.statusReportsByOrdinal.values()].find(fits)?.name
+): string | undefined => [...v.reports.values()].find(fits)?.name
 
 const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
-  if (v.podsByOrdinal.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
+  if (v.pods.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
   if (v.leader === null)
     return isQuorumLost(v)
       ? conditionState('True', 'QuorumLost', 'a majority of the voters is unreachable')
@@ -259,18 +247,18 @@ const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
       : conditionState(
           'True',
           'OneVoter',
-          `the cluster has a single voter until ${formatCountWithNoun(v.desiredVoterCount, 'replica')} can vote: losing it loses quorum`,
+          `the cluster has a single voter until ${formatCount(v.desiredVoterCount, 'replica')} can vote: losing it loses quorum`,
         )
   if (more <= 0)
     return conditionState(
       'True',
       'NoFaultTolerance',
-      `${silent.length === 0 ? formatCountWithNoun(all.length, 'voter') : `${joinNames(silent)} unreachable`}: one more failure loses quorum`,
+      `${silent.length === 0 ? formatCount(all.length, 'voter') : `${joinNames(silent)} unreachable`}: one more failure loses quorum`,
     )
   return conditionState(
     'False',
     'FaultTolerant',
-    `the cluster tolerates the loss of ${formatCountWithNoun(more, 'voter')}`,
+    `the cluster tolerates the loss of ${formatCount(more, 'voter')}`,
   )
 }
 
@@ -306,7 +294,7 @@ const waitStartTimeMs = (v: PlannerView, decision: PlannerDecision, settled: boo
   const { shards = [] } = v.observed.sharding?.list ?? {}
   if (v.status.shards?.some(({ id, slots }) => slots < (shards.find((s) => s.id === id)?.slots ?? 0)))
     return v.nowMs
-  return waiting?.reason === decision.reason ? parseTimestampToEpochMs(waiting.since) : v.nowMs
+  return waiting?.reason === decision.reason ? parseTimestampMs(waiting.since) : v.nowMs
 }
 
 /**
@@ -324,7 +312,7 @@ const clientIPPreservedCondition = (v: PlannerView): ConditionState => {
       'TrafficPolicyCluster',
       `${field} is Cluster, so nodes replace client IP addresses with their own. Set it to Local`,
     )
-  const reports = [...v.statusReportsByOrdinal.values()]
+  const reports = [...v.reports.values()]
   const announces = reports.reduce((sum, r) => sum + r.announceCount, 0)
   const privateAnnounces = reports.reduce((sum, r) => sum + r.privateIpAnnounceCount, 0)
   if (announces < MIN_ANNOUNCES_FOR_NAT_CHECK)
@@ -353,16 +341,15 @@ export const computeClusterStatus = (
 ): TrackerClusterStatus => {
   const before = v.status
   const { leader, observed } = v
-  const reports = [...v.statusReportsByOrdinal.values()]
+  const reports = [...v.reports.values()]
   const recovery = decision.quorumRecoveryStatus ?? before.recovery
   const clusterId = decision.step.kind === 'record-bootstrap' ? decision.step.clusterID : v.clusterID
   const sum = (of: (r: ReplicaStatusReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
   const version = reports.map((r) => r.skepVersion).sort(compareVersions)[0] ?? before.version
-  const voting = leader === null ? before.voters : votersOf(v).length
+  const voters = leader === null ? before.voters : votersOf(v).length
   const term = leader?.term ?? before.term
   const announceURLs = externalAnnounceUrls(v)
-  const rotating =
-    observed.networkKey?.isOperatorGenerated === true && observed.networkKey.rotateKeyAnnotationValue !== ''
+  const rotating = observed.networkKey?.isOperatorGenerated === true && observed.networkKey.rotationId !== ''
   return {
     observedGeneration: observed.trackerCluster.metadata.generation,
     conditions,
@@ -371,7 +358,7 @@ export const computeClusterStatus = (
     ...(term === undefined ? {} : { term }),
     replicas: observed.pods.length,
     readyReplicas: countReadyPods(v),
-    ...(voting === undefined ? {} : { voters: voting }),
+    ...(voters === undefined ? {} : { voters }),
     desiredReplicas: v.desiredScale.replicas,
     ...(v.readReplicas === 0 ? {} : { readReplicas: v.readReplicas }),
     selector: replicaPodLabelSelector(v.clusterName),
@@ -392,7 +379,7 @@ export const computeClusterStatus = (
     ...(rotating
       ? {
           networkKey: {
-            rotation: observed.networkKey!.rotateKeyAnnotationValue,
+            rotation: observed.networkKey!.rotationId,
             phase: observed.networkKey!.phase,
           },
         }
@@ -425,32 +412,32 @@ const VERSION_COLLATOR = new Intl.Collator('en', { numeric: true })
 const compareVersions = (a: string, b: string): number => VERSION_COLLATOR.compare(a, b)
 
 const memberStatusEntriesOf = (v: PlannerView): MemberStatusEntry[] => {
-  const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.podsByOrdinal.keys()].map((i) => i + 1))
+  const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
   return Array.from({ length: n }, (_, i) => memberStatusEntryOf(v, i))
 }
 
 const memberStatusEntryOf = (v: PlannerView, ordinal: number): MemberStatusEntry => {
-  const pod = v.podsByOrdinal.get(ordinal)
-  const report = v.statusReportsByOrdinal.get(ordinal)
-  const member = memberOfPodOrdinal(v, ordinal)
-  const silent = v.unreachableSinceMsByOrdinal.get(ordinal)
+  const pod = v.pods.get(ordinal)
+  const report = v.reports.get(ordinal)
+  const member = memberOfPod(v, ordinal)
+  const silent = v.unreachableSinceMs.get(ordinal)
   const id = member?.id ?? (report?.memberID || undefined)
   const version = report?.skepVersion
   const detail =
     whyPodCannotStart(v, ordinal) ??
     (report?.bootstrapPendingReason || report?.removalReason || report?.notReadyReason || '')
   const lag =
-    member === null || !member.isReachableFromLeader || member.lagInLogEntries === null
+    member === null || !member.isReachableFromLeader || member.lagEntries === null
       ? undefined
-      : roundLagToPowerOfTwo(member.lagInLogEntries, member.isCaughtUp)
+      : roundLagToPowerOfTwo(member.lagEntries, member.isCaughtUp)
   return {
-    name: podNameOfOrdinal(v, ordinal),
+    name: podNameOf(v, ordinal),
     ...(id === undefined ? {} : { id }),
     role: raftRoleOfReplica(v, ordinal),
     ready: pod?.isReady === true && !pod.isTerminating,
     ...(lag === undefined ? {} : { lag }),
     ...(version === undefined ? {} : { version }),
-    ...(pod === undefined || pod.nodeName === '' ? {} : { node: pod.nodeName }),
+    ...(pod?.nodeName ? { node: pod.nodeName } : {}),
     ...(silent === undefined ? {} : { unreachableSince: formatRfc3339(silent) }),
     ...(detail === '' ? {} : { detail }),
   }
@@ -461,11 +448,10 @@ const roundLagToPowerOfTwo = (lag: number, caughtUp: boolean): number =>
   caughtUp ? 0 : 2 ** Math.ceil(Math.log2(Math.max(1, lag)))
 
 const raftRoleOfReplica = (v: PlannerView, ordinal: number): MemberStatusEntry['role'] => {
-  const report = v.statusReportsByOrdinal.get(ordinal)
-  const member = memberOfPodOrdinal(v, ordinal)
+  const report = v.reports.get(ordinal)
+  const member = memberOfPod(v, ordinal)
   if (report !== undefined && report.removalReason !== '') return 'Removed'
-  if (v.unreachableSinceMsByOrdinal.has(ordinal))
-    return v.podsByOrdinal.has(ordinal) ? 'Unreachable' : 'Stopped'
+  if (v.unreachableSinceMs.has(ordinal)) return v.pods.has(ordinal) ? 'Unreachable' : 'Stopped'
   if (member === null) {
     // The leader is unknown or does not list this replica, so take the role from the replica's own report.
     const own = report?.members.find((m) => m.id === report.memberID)

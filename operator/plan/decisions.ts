@@ -4,17 +4,14 @@
 // docs/decisions/0006-operator-bootstrap.md.
 
 import { withSpecDefaults } from '../api/defaults.ts'
-import type { BootstrapMode, ObservedCluster } from '../api/observed.ts'
+import type { BootstrapMode, ObservedInputs } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
 import { certificatesAllowPodStart, decideTlsMode } from './certificates.ts'
 import { shouldAddMulticastSidecar } from './multicast.ts'
 
-/** The observed cluster state without `driftedObjects`, which is computed from this file's decisions. */
-type DecisionInput = Omit<ObservedCluster, 'driftedObjects'>
-
 /** Returns the recorded cluster ID, or else one that a replica reports. Returns null if there is neither. */
-export const recordedOrReportedClusterId = (observed: DecisionInput): string | null => {
+export const recordedOrReportedClusterId = (observed: ObservedInputs): string | null => {
   const recorded = recordedClusterId(observed)
   if (recorded !== null) return recorded
   const reported = observed.members.map((m) => m.report?.clusterID ?? '').filter((id) => id !== '')
@@ -22,13 +19,13 @@ export const recordedOrReportedClusterId = (observed: DecisionInput): string | n
 }
 
 /** Returns the cluster ID from the status or, if the status was lost, from the ConfigMap. */
-export const recordedClusterId = (observed: DecisionInput): string | null => {
+export const recordedClusterId = (observed: ObservedInputs): string | null => {
   const inStatus = observed.trackerCluster.status?.clusterID ?? ''
   if (inStatus !== '') return inStatus
   return observed.bootstrapConfig?.clusterID ?? null
 }
 
-export const decideOwnedObjects = (observed: DecisionInput): OwnedObjectDecisions => {
+export const decideOwnedObjects = (observed: ObservedInputs): OwnedObjectDecisions => {
   const { statefulSet, volumeClaims } = observed
   const highest = Math.max(-1, ...volumeClaims.map((c) => c.ordinal))
   const replicasWhenNotHibernated = statefulSet?.replicasWhenNotHibernated ?? Math.max(1, highest + 1)
@@ -37,7 +34,7 @@ export const decideOwnedObjects = (observed: DecisionInput): OwnedObjectDecision
     clusterID: recordedClusterId(observed),
     statefulSetReplicas: statefulSet?.replicas ?? replicasWhenNotHibernated,
     replicasWhenNotHibernated,
-    serviceTargetPodOrdinals: currentServiceTargetOrdinals(observed),
+    serviceTargets: currentServiceTargetOrdinals(observed),
     hasMulticastSidecar: shouldAddMulticastSidecar(observed),
     clientTlsMode: decideTlsMode(observed),
     mayStartPods: isRestoreDoneOrNotNeeded(observed) && certificatesAllowPodStart(observed),
@@ -49,7 +46,7 @@ export const decideOwnedObjects = (observed: DecisionInput): OwnedObjectDecision
  * none, because an address published in torrents must be permanent.
  */
 export const countReplicasWithOwnServices = (spec: TrackerClusterSpec): number => {
-  const { services, replicas, autoscaling } = withSpecDefaults(spec, '')
+  const { services, replicas, autoscaling } = withSpecDefaults(spec)
   return services.perReplica.enabled ? (autoscaling?.min ?? replicas) : 0
 }
 
@@ -57,7 +54,7 @@ export const countReplicasWithOwnServices = (spec: TrackerClusterSpec): number =
  * Returns, for each replica, the ordinal of the pod that its per-replica Services currently select. A Service
  * that does not exist yet selects its own replica.
  */
-const currentServiceTargetOrdinals = ({ trackerCluster, perReplicaServices }: DecisionInput): number[] =>
+const currentServiceTargetOrdinals = ({ trackerCluster, perReplicaServices }: ObservedInputs): number[] =>
   Array.from({ length: countReplicasWithOwnServices(trackerCluster.spec) }, (_, i) => {
     const existing = perReplicaServices.find((s) => s.ordinal === i && s.selectedPodOrdinal !== null)
     return existing?.selectedPodOrdinal ?? i
@@ -67,7 +64,7 @@ const currentServiceTargetOrdinals = ({ trackerCluster, perReplicaServices }: De
  * Returns the bootstrap mode, which never changes from `join` back to `create`. `create` is chosen only if no
  * prior state exists, because existing claims or a restored volume may already hold a cluster.
  */
-const chooseBootstrapMode = (observed: DecisionInput): BootstrapMode => {
+const chooseBootstrapMode = (observed: ObservedInputs): BootstrapMode => {
   if (recordedClusterId(observed) !== null) return 'join'
   if (observed.bootstrapConfig !== null) return observed.bootstrapConfig.bootstrapMode
   if (observed.trackerCluster.spec.restoreFrom !== undefined) return 'join'
@@ -75,7 +72,7 @@ const chooseBootstrapMode = (observed: DecisionInput): BootstrapMode => {
 }
 
 /** True unless a backup still has to be restored to the volume of pod 0. */
-const isRestoreDoneOrNotNeeded = (observed: DecisionInput): boolean => {
+const isRestoreDoneOrNotNeeded = (observed: ObservedInputs): boolean => {
   if (observed.statefulSet !== null || recordedClusterId(observed) !== null) return true
   if (observed.trackerCluster.spec.restoreFrom === undefined) return true
   return observed.jobs.some((j) => j.purpose === 'restore' && j.state === 'succeeded')

@@ -1,7 +1,7 @@
 // Computes the conditions on a cluster's Services and nodes. They are separate from Degraded, because a
 // cluster without a load balancer or on a single node can be what its user wants.
 
-import type { ConditionState } from '../api/types.ts'
+import { type ConditionState, conditionState } from '../api/types.ts'
 import { majorityOf } from '../api/units.ts'
 import { joinNames, type PlannerView, votersOf } from './view.ts'
 
@@ -17,32 +17,28 @@ export const servicesReadyCondition = (v: PlannerView): ConditionState | null =>
   )
   // With host networking, clients use the addresses of the nodes.
   if (pending.length > 0 && !v.spec.hostNetwork && !v.objectDecisions.hasMulticastSidecar)
-    return {
-      status: 'False',
-      reason: 'LoadBalancerPending',
-      message: `no load balancer address yet for ${joinNames(pending)}. Without a load balancer, set the type in spec.services to NodePort`,
-    }
+    return conditionState(
+      'False',
+      'LoadBalancerPending',
+      `no load balancer address yet for ${joinNames(pending)}. Without a load balancer, set the type in spec.services to NodePort`,
+    )
   if (readyUdpEndpointCount > 0)
-    return {
-      status: 'True',
-      reason: 'EndpointsReady',
-      message: 'no address is pending, and the UDP Service has ready endpoints',
-    }
+    return conditionState(
+      'True',
+      'EndpointsReady',
+      'no address is pending, and the UDP Service has ready endpoints',
+    )
   const isOverdue = pods.some(
     (p) =>
       p.isReady && !p.isTerminating && v.nowMs - (p.readinessChangedAtMs ?? v.nowMs) >= ENDPOINT_GRACE_MS,
   )
   return isOverdue
-    ? {
-        status: 'False',
-        reason: 'NoEndpoint',
-        message: 'replicas are ready, but the UDP Service has no ready endpoint. Check its EndpointSlices',
-      }
-    : {
-        status: 'Unknown',
-        reason: 'WaitingForReplicas',
-        message: 'the UDP Service has no ready endpoint yet',
-      }
+    ? conditionState(
+        'False',
+        'NoEndpoint',
+        'replicas are ready, but the UDP Service has no ready endpoint. Check its EndpointSlices',
+      )
+    : conditionState('Unknown', 'WaitingForReplicas', 'the UDP Service has no ready endpoint yet')
 }
 
 /**
@@ -52,22 +48,15 @@ export const servicesReadyCondition = (v: PlannerView): ConditionState | null =>
 export const votersSpreadCondition = (v: PlannerView): ConditionState | null => {
   if (v.spec.topologySpread.nodes === 'Off' || v.desiredVoterCount < 3) return null
   const voters = votersOf(v)
-  const byNode = Map.groupBy(
-    voters,
-    ({ podOrdinal }) => v.podsByOrdinal.get(podOrdinal ?? -1)?.nodeName ?? '',
-  )
+  const byNode = Map.groupBy(voters, ({ podOrdinal }) => v.pods.get(podOrdinal ?? -1)?.nodeName ?? '')
   if (voters.length < v.desiredVoterCount || byNode.has(''))
-    return { status: 'Unknown', reason: 'WaitingForReplicas', message: 'the node of a voter is not known' }
+    return conditionState('Unknown', 'WaitingForReplicas', 'the node of a voter is not known')
   for (const [node, members] of byNode)
     if (voters.length - members.length < majorityOf(voters.length))
-      return {
-        status: 'False',
-        reason: 'SharedNode',
-        message: `${joinNames(members)} run on ${node}: losing that node loses quorum. Add nodes, and set spec.topologySpread.nodes to Required`,
-      }
-  return {
-    status: 'True',
-    reason: 'Spread',
-    message: 'a majority of the voters remains if any one node fails',
-  }
+      return conditionState(
+        'False',
+        'SharedNode',
+        `${joinNames(members)} run on ${node}: losing that node loses quorum. Add nodes, and set spec.topologySpread.nodes to Required`,
+      )
+  return conditionState('True', 'Spread', 'a majority of the voters remains if any one node fails')
 }

@@ -29,7 +29,7 @@ export const planNextKeyRotationStep = (v: PlannerView): PlannerDecision | null 
       kind: 'rotate-key',
       phase,
       secretName: networkKeySecretName(v.clusterName),
-      rotateKeyAnnotationValue: value,
+      rotationId: value,
       expectedKeyIds: key.keyIds,
     },
     reason: 'RotatingKey',
@@ -37,7 +37,7 @@ export const planNextKeyRotationStep = (v: PlannerView): PlannerDecision | null 
   })
   switch (key.phase) {
     case 'Done':
-      if (requested === '' || requested === key.rotateKeyAnnotationValue) return null
+      if (requested === '' || requested === key.rotationId) return null
       return step(
         'add',
         requested,
@@ -45,18 +45,10 @@ export const planNextKeyRotationStep = (v: PlannerView): PlannerDecision | null 
       )
     case 'Adding':
       if (!keysMatchOnAllReplicas(v, (known) => key.keyIds.every((n) => known.includes(n)))) return null
-      return step(
-        'swap',
-        key.rotateKeyAnnotationValue,
-        'all replicas have the new network key: activating it',
-      )
+      return step('swap', key.rotationId, 'all replicas have the new network key: activating it')
     case 'Swapping':
       if (!keysMatchOnAllReplicas(v, (known) => known[0] === key.keyIds[0])) return null
-      return step(
-        'drop',
-        key.rotateKeyAnnotationValue,
-        'all replicas use the new network key: removing the old key',
-      )
+      return step('drop', key.rotationId, 'all replicas use the new network key: removing the old key')
   }
 }
 
@@ -73,7 +65,7 @@ const keysMatchOnAllReplicas = (v: PlannerView, fits: (known: readonly string[])
   const n = v.observed.statefulSet?.replicas ?? 0
   if (n === 0) return false
   for (let i = 0; i < n; i++) {
-    const report = v.statusReportsByOrdinal.get(i)
+    const report = v.reports.get(i)
     if (report === undefined || !fits(report.networkKeyIds)) return false
   }
   return v.observed.sharding?.replicaKeyIds.every(fits) ?? true

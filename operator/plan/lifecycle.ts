@@ -2,19 +2,13 @@
 // never modify a cluster whose ID differs from the recorded one, and never bootstrap a cluster where one may
 // already exist.
 
+import { formatCount } from '@skep/wire/format.ts'
 import { CLUSTER_FINALIZER } from '../api/labels.ts'
 import { parseOrdinalSuffix } from '../api/names.ts'
 import { parseByteQuantity } from '../api/units.ts'
 import { formatFieldErrors, validateCluster } from '../api/validate.ts'
 import { recordedOrReportedClusterId } from './decisions.ts'
-import {
-  formatCountWithNoun,
-  type PlannerDecision,
-  type PlannerView,
-  podNameOfOrdinal,
-  resizeStatefulSetStep,
-  waitDecision,
-} from './view.ts'
+import { type PlannerDecision, type PlannerView, podNameOf, resizeStep, waitDecision } from './view.ts'
 
 export const planClusterDeletion = (v: PlannerView): PlannerDecision | null => {
   const { metadata } = v.observed.trackerCluster
@@ -27,14 +21,14 @@ export const planClusterDeletion = (v: PlannerView): PlannerDecision | null => {
   const { statefulSet } = v.observed
   if (statefulSet !== null && statefulSet.replicas > 0)
     return {
-      step: resizeStatefulSetStep(v, 0, 'delete'),
+      step: resizeStep(v, 0, 'delete'),
       reason: 'Deleting',
       message: 'stopping all replicas before purging or deleting their volumes',
     }
-  if (v.podsByOrdinal.size > 0)
+  if (v.pods.size > 0)
     return waitDecision(
       'Deleting',
-      `waiting for ${formatCountWithNoun(v.podsByOrdinal.size, 'replica')} to stop before purging or deleting volumes`,
+      `waiting for ${formatCount(v.pods.size, 'replica')} to stop before purging or deleting volumes`,
     )
   return planVolumePurge(v) ?? planVolumeClaimDeletion(v) ?? deletionFinishedDecision()
 }
@@ -43,38 +37,36 @@ export const planClusterDeletion = (v: PlannerView): PlannerDecision | null => {
 const planVolumePurge = (v: PlannerView): PlannerDecision | null => {
   if (!v.spec.purgeOnDelete) return null
   // Skip terminating claims: their volumes are already purged, and their purge Jobs were deleted with them.
-  const left = [...v.volumeClaimsByOrdinal.values()].filter((c) => !c.isTerminating).map((c) => c.ordinal)
+  const left = [...v.claims.values()].filter((c) => !c.isTerminating).map((c) => c.ordinal)
   for (const ordinal of left.sort((a, b) => a - b)) {
     const job = v.observed.jobs.find((j) => j.purpose === 'purge' && j.ordinal === ordinal)
     if (job === undefined)
       return {
         step: { kind: 'run-job', purpose: 'purge', ordinal },
         reason: 'Purging',
-        message: `purging the volume of ${podNameOfOrdinal(v, ordinal)}`,
+        message: `purging the volume of ${podNameOf(v, ordinal)}`,
       }
     if (job.state === 'failed')
       return waitDecision(
         'PurgeFailed',
-        `failed to purge the volume of ${podNameOfOrdinal(v, ordinal)} (${job.failureMessage}): delete Job ${job.name} to retry, or set spec.purgeOnDelete to false`,
+        `failed to purge the volume of ${podNameOf(v, ordinal)} (${job.failureMessage}): delete Job ${job.name} to retry, or set spec.purgeOnDelete to false`,
       )
     if (job.state === 'running')
-      return waitDecision('Purging', `waiting for the volume of ${podNameOfOrdinal(v, ordinal)} to be purged`)
+      return waitDecision('Purging', `waiting for the volume of ${podNameOf(v, ordinal)} to be purged`)
   }
   return null
 }
 
 const planVolumeClaimDeletion = (v: PlannerView): PlannerDecision | null => {
   if (v.spec.storage.retention !== 'Delete') return null
-  const claim = [...v.volumeClaimsByOrdinal.values()].find((c) => !c.isTerminating)
+  const claim = [...v.claims.values()].find((c) => !c.isTerminating)
   if (claim !== undefined)
     return {
       step: { kind: 'delete-claim', claimName: claim.name, uid: claim.uid },
       reason: 'Deleting',
-      message: `deleting the volume of ${podNameOfOrdinal(v, claim.ordinal)} because spec.storage.retention is Delete`,
+      message: `deleting the volume of ${podNameOf(v, claim.ordinal)} because spec.storage.retention is Delete`,
     }
-  return v.volumeClaimsByOrdinal.size > 0
-    ? waitDecision('Deleting', 'waiting for volumes to be deleted')
-    : null
+  return v.claims.size > 0 ? waitDecision('Deleting', 'waiting for volumes to be deleted') : null
 }
 
 const deletionFinishedDecision = (): PlannerDecision => ({
@@ -176,11 +168,11 @@ export const planApplyOfDriftedObjects = (v: PlannerView): PlannerDecision | nul
  */
 export const waitIfClusterIdMismatch = (v: PlannerView): PlannerDecision | null => {
   if (v.clusterID === null) return null
-  for (const [ordinal, r] of v.statusReportsByOrdinal)
+  for (const [ordinal, r] of v.reports)
     if (r.clusterID !== '' && r.clusterID !== v.clusterID)
       return waitDecision(
         'ForeignCluster',
-        `${podNameOfOrdinal(v, ordinal)} belongs to cluster ${r.clusterID}, not ${v.clusterID}: reconciliation is suspended. If its data is not ` +
+        `${podNameOf(v, ordinal)} belongs to cluster ${r.clusterID}, not ${v.clusterID}: reconciliation is suspended. If its data is not ` +
           'needed, delete its PersistentVolumeClaim and the pod, and it rejoins with an empty volume',
       )
   return null
@@ -197,13 +189,13 @@ export const planBootstrap = (v: PlannerView): PlannerDecision | null => {
     }
   const restoring = planRestoreFromBackup(v)
   if (restoring !== null) return restoring
-  const pendingReason = [...v.statusReportsByOrdinal.values()].find(
+  const pendingReason = [...v.reports.values()].find(
     (r) => r.bootstrapPendingReason !== '',
   )?.bootstrapPendingReason
   if (v.objectDecisions.bootstrapMode === 'join' && v.spec.restoreFrom === undefined)
     return waitDecision(
       'WaitingForExistingCluster',
-      `found existing volumes (${[...v.volumeClaimsByOrdinal.values()].map((c) => c.name).join(', ')}), so no new cluster is bootstrapped: ` +
+      `found existing volumes (${[...v.claims.values()].map((c) => c.name).join(', ')}), so no new cluster is bootstrapped: ` +
         `waiting for the cluster stored on them to start${pendingReason === undefined ? '' : ` (${pendingReason})`}. If they hold no cluster, delete them and this resource`,
     )
   return waitDecision('Starting', whyPodCannotStart(v, 0) ?? 'the first replica is starting', 500)
@@ -211,14 +203,14 @@ export const planBootstrap = (v: PlannerView): PlannerDecision | null => {
 
 /** Returns why a pod cannot start, or null if it is running or starting normally. */
 export const whyPodCannotStart = (v: PlannerView, ordinal: number): string | null => {
-  const pod = v.podsByOrdinal.get(ordinal)
+  const pod = v.pods.get(ordinal)
   const { podCreationError, statefulSet } = v.observed
   if (pod === undefined && podCreationError !== '' && ordinal < (statefulSet?.replicas ?? 0))
-    return `${podNameOfOrdinal(v, ordinal)} cannot be created: ${podCreationError}`
-  if (pod === undefined || pod.containerWaitingReason === '') return null
-  const message = pod.containerWaitingMessage === undefined ? '' : `: ${pod.containerWaitingMessage}`
+    return `${podNameOf(v, ordinal)} cannot be created: ${podCreationError}`
+  if (pod === undefined || pod.waitingReason === '') return null
+  const message = pod.waitingMessage === undefined ? '' : `: ${pod.waitingMessage}`
   const code = pod.lastExitCode === null ? '' : ` (exit code ${pod.lastExitCode})`
-  return `${pod.name} is not running: ${pod.containerWaitingReason}${code}${message}`
+  return `${pod.name} is not running: ${pod.waitingReason}${code}${message}`
 }
 
 const planRestoreFromBackup = (v: PlannerView): PlannerDecision | null => {
@@ -245,18 +237,15 @@ export const planHibernation = (v: PlannerView): PlannerDecision | null => {
     return planResumeFromHibernation(v, statefulSet.replicas, statefulSet.replicasWhenNotHibernated)
   if (statefulSet.replicas > 0)
     return {
-      step: resizeStatefulSetStep(v, 0, 'hibernate'),
+      step: resizeStep(v, 0, 'hibernate'),
       reason: 'Hibernating',
-      message: `stopping ${formatCountWithNoun(statefulSet.replicas, 'replica')}; volumes are retained`,
+      message: `stopping ${formatCount(statefulSet.replicas, 'replica')}; volumes are retained`,
     }
-  if (v.podsByOrdinal.size > 0)
-    return waitDecision(
-      'Hibernating',
-      `waiting for ${formatCountWithNoun(v.podsByOrdinal.size, 'replica')} to stop`,
-    )
+  if (v.pods.size > 0)
+    return waitDecision('Hibernating', `waiting for ${formatCount(v.pods.size, 'replica')} to stop`)
   return waitDecision(
     'Hibernated',
-    `the cluster is hibernated: spec.hibernated is set, ${formatCountWithNoun(v.volumeClaimsByOrdinal.size, 'volume')} retained`,
+    `the cluster is hibernated: spec.hibernated is set, ${formatCount(v.claims.size, 'volume')} retained`,
     60_000,
   )
 }
@@ -274,9 +263,9 @@ const planResumeFromHibernation = (
   const before =
     replicas === 0 ? 'is resuming from hibernation' : `was scaled down to ${replicas} outside the operator`
   return {
-    step: resizeStatefulSetStep(v, size, 'wake'),
+    step: resizeStep(v, size, 'wake'),
     reason: 'Resuming',
-    message: `the cluster ${before}: starting ${formatCountWithNoun(size, 'replica')} at once to restore quorum`,
+    message: `the cluster ${before}: starting ${formatCount(size, 'replica')} at once to restore quorum`,
   }
 }
 
@@ -284,11 +273,11 @@ const planResumeFromHibernation = (
 export const planUnusedClaimDeletion = (v: PlannerView): PlannerDecision | null => {
   const { statefulSet } = v.observed
   if (statefulSet === null || v.leader === null || v.spec.storage.retention !== 'Delete') return null
-  const claim = [...v.volumeClaimsByOrdinal.values()].find(
+  const claim = [...v.claims.values()].find(
     (c) =>
       c.ordinal >= Math.max(statefulSet.replicas, statefulSet.replicasWhenNotHibernated) &&
       !c.isTerminating &&
-      !v.podsByOrdinal.has(c.ordinal),
+      !v.pods.has(c.ordinal),
   )
   if (
     claim === undefined ||
@@ -298,7 +287,7 @@ export const planUnusedClaimDeletion = (v: PlannerView): PlannerDecision | null 
   return {
     step: { kind: 'delete-claim', claimName: claim.name, uid: claim.uid },
     reason: 'ScalingDown',
-    message: `deleting the volume of ${podNameOfOrdinal(v, claim.ordinal)}, which left the cluster, because spec.storage.retention is Delete`,
+    message: `deleting the volume of ${podNameOf(v, claim.ordinal)}, which left the cluster, because spec.storage.retention is Delete`,
   }
 }
 
@@ -311,7 +300,7 @@ export const planVolumeExpansion = (v: PlannerView): PlannerDecision | null => {
   const { size } = v.spec.storage
   const bytes = parseByteQuantity(size) ?? 0
   if (statefulSet === null || v.leader === null) return null
-  const claim = [...v.volumeClaimsByOrdinal.values()].find(
+  const claim = [...v.claims.values()].find(
     (c) =>
       c.ordinal < statefulSet.replicasWhenNotHibernated &&
       c.phase === 'Bound' &&

@@ -2,23 +2,23 @@
 // up and scale down. Membership changes need a leader and are made one at a time. A member is replaced only
 // after the grace period, and the cluster shrinks only when its desired size does.
 
+import { formatCount } from '@skep/wire/format.ts'
 import type { ReplicaStatusReport } from '../api/observed.ts'
 import { formatRfc3339, largestOddAtMost, majorityOf } from '../api/units.ts'
 import {
   chooseNextLeader,
-  claimNameOfOrdinal,
+  claimNameOf,
   countReadyPods,
   desiredPodCount,
-  formatCountWithNoun,
   joinNames,
-  memberOfPodOrdinal,
+  memberOfPod,
   needsSurgePod,
   type PlannerDecision,
   type PlannerView,
-  podNameOfOrdinal,
+  podNameOf,
   type RaftLeader,
   type RaftMemberWithHealth,
-  resizeStatefulSetStep,
+  resizeStep,
   tolerableVoterFailures,
   votersOf,
   waitDecision,
@@ -46,7 +46,7 @@ export const waitForLeader = (v: PlannerView): PlannerDecision | null => {
   const known = countKnownVoters(v)
   if (known === 0 || reached >= majorityOf(known))
     return waitDecision('NoLeader', 'waiting for a leader to be elected', 1000)
-  if (countReadyPods(v) > v.statusReportsByOrdinal.size)
+  if (countReadyPods(v) > v.reports.size)
     return waitDecision(
       'ControlAPIUnreachable',
       'replicas are ready, but the operator cannot reach their control API: check NetworkPolicies and the network key. Reconciliation is suspended',
@@ -58,13 +58,13 @@ export const waitForLeader = (v: PlannerView): PlannerDecision | null => {
       : 'Restart the stopped replicas or their nodes; if they are permanently lost, recover with the annotation skep.dev/recover'
   return waitDecision(
     'QuorumLost',
-    `${reached} of ${formatCountWithNoun(known, 'voter')} reachable, but quorum requires ${majorityOf(known)}: reconciliation is suspended. ${how}`,
+    `${reached} of ${formatCount(known, 'voter')} reachable, but quorum requires ${majorityOf(known)}: reconciliation is suspended. ${how}`,
     2000,
   )
 }
 
 const reportWithHighestCommitIndex = (v: PlannerView): ReplicaStatusReport | null =>
-  [...v.statusReportsByOrdinal.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
+  [...v.reports.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
 
 /** Returns the number of voters in the most up-to-date report, or else in the last status. */
 export const countKnownVoters = (v: PlannerView): number => {
@@ -78,9 +78,7 @@ export const countKnownVoters = (v: PlannerView): number => {
  */
 export const countReachableVoters = (v: PlannerView): number => {
   const reported = reportWithHighestCommitIndex(v)?.members.filter((m) => m.isVoter) ?? []
-  const ours = [...v.statusReportsByOrdinal.values()].filter(
-    (r) => r.clusterID === v.clusterID && r.removalReason === '',
-  )
+  const ours = [...v.reports.values()].filter((r) => r.clusterID === v.clusterID && r.removalReason === '')
   if (reported.length === 0) return ours.length
   return ours.filter((r) => reported.some((m) => m.id === r.memberID)).length
 }
@@ -95,10 +93,10 @@ export const waitForMembershipChange = (v: PlannerView): PlannerDecision | null 
  * rejoin with its current volume.
  */
 export const planRemovedMemberReplacement = (v: PlannerView): PlannerDecision | null => {
-  for (const [ordinal, r] of v.statusReportsByOrdinal) {
-    const pod = v.podsByOrdinal.get(ordinal)
+  for (const [ordinal, r] of v.reports) {
+    const pod = v.pods.get(ordinal)
     if (pod === undefined || pod.isTerminating || ordinal >= desiredPodCount(v)) continue
-    if (memberOfPodOrdinal(v, ordinal)?.isReachableFromLeader === true) continue
+    if (memberOfPod(v, ordinal)?.isReachableFromLeader === true) continue
     const unknown = r.bootstrapPendingReason === '' && !v.raftMembers.some((m) => m.id === r.memberID)
     const forLong = !pod.isReady && v.nowMs - pod.createdAtMs >= v.spec.replaceAfterSeconds * 1000
     if (r.removalReason === '' && !(unknown && forLong)) continue
@@ -107,7 +105,7 @@ export const planRemovedMemberReplacement = (v: PlannerView): PlannerDecision | 
       v,
       ordinal,
       'RemovedMemberRunning',
-      `${podNameOfOrdinal(v, ordinal)} was removed from the cluster (${why})`,
+      `${podNameOf(v, ordinal)} was removed from the cluster (${why})`,
     )
   }
   return null
@@ -119,17 +117,17 @@ export const planRemovedMemberReplacement = (v: PlannerView): PlannerDecision | 
  */
 export const planLostMemberReplacement = (v: PlannerView): PlannerDecision | null => {
   const graceMs = v.spec.replaceAfterSeconds * 1000
-  for (const [ordinal, since] of [...v.unreachableSinceMsByOrdinal].sort(([a], [b]) => a - b)) {
+  for (const [ordinal, since] of [...v.unreachableSinceMs].sort(([a], [b]) => a - b)) {
     if (ordinal >= desiredPodCount(v)) continue
-    const pod = v.podsByOrdinal.get(ordinal)
-    const claim = v.volumeClaimsByOrdinal.get(ordinal)
+    const pod = v.pods.get(ordinal)
+    const claim = v.claims.get(ordinal)
     // Skip an unreachable replica if its pod is missing, or if its pod and claim are already being deleted.
     if (pod === undefined || (claim?.isTerminating === true && pod.isTerminating)) continue
     if (v.nowMs - Math.max(since, pod.createdAtMs) < graceMs) continue
     // Skip a replica whose PersistentVolumeClaim is still Pending, because a new claim would not help.
     if (claim?.phase === 'Pending') continue
     if (
-      NON_VOLUME_FAILURE_PATTERN.test(pod.containerWaitingReason) &&
+      NON_VOLUME_FAILURE_PATTERN.test(pod.waitingReason) &&
       !BAD_VOLUME_EXIT_CODES.includes(pod.lastExitCode)
     )
       continue
@@ -139,7 +137,7 @@ export const planLostMemberReplacement = (v: PlannerView): PlannerDecision | nul
       v,
       ordinal,
       'MemberLost',
-      `${podNameOfOrdinal(v, ordinal)} has been unreachable since ${formatRfc3339(since)}`,
+      `${podNameOf(v, ordinal)} has been unreachable since ${formatRfc3339(since)}`,
     )
   }
   return null
@@ -154,11 +152,11 @@ const replaceMemberDecision = (
   step: {
     kind: 'replace-member',
     ordinal,
-    podName: podNameOfOrdinal(v, ordinal),
-    podUid: v.podsByOrdinal.get(ordinal)?.uid ?? null,
-    claimName: claimNameOfOrdinal(v, ordinal),
-    claimUid: v.volumeClaimsByOrdinal.get(ordinal)?.uid ?? null,
-    memberID: memberOfPodOrdinal(v, ordinal)?.id ?? null,
+    podName: podNameOf(v, ordinal),
+    podUid: v.pods.get(ordinal)?.uid ?? null,
+    claimName: claimNameOf(v, ordinal),
+    claimUid: v.claims.get(ordinal)?.uid ?? null,
+    memberID: memberOfPod(v, ordinal)?.id ?? null,
   },
   reason,
   message: `${why}: replacing it with a new member on an empty volume`,
@@ -235,7 +233,7 @@ export const planPromotionOrDemotion = (v: PlannerView): PlannerDecision | null 
     return {
       step: { kind: 'promote', requestPodName: leader.podName, memberIDs: chosen.map((m) => m.id) },
       reason: 'Promoting',
-      message: `promoting ${joinNames(chosen)} to voter: the cluster will have ${formatCountWithNoun(target, 'voter')}`,
+      message: `promoting ${joinNames(chosen)} to voter: the cluster will have ${formatCount(target, 'voter')}`,
     }
   }
   const limit = Math.min(now.length, Math.max(v.desiredVoterCount, largestOddAtMost(target)))
@@ -256,7 +254,7 @@ export const planPromotionOrDemotion = (v: PlannerView): PlannerDecision | null 
   return {
     step: { kind: 'demote', requestPodName: leader.podName, memberIDs: demoted.map((m) => m.id) },
     reason: 'Demoting',
-    message: `demoting ${joinNames(demoted)} to learner: the cluster will have ${formatCountWithNoun(limit, 'voter')}`,
+    message: `demoting ${joinNames(demoted)} to learner: the cluster will have ${formatCount(limit, 'voter')}`,
   }
 }
 
@@ -275,47 +273,41 @@ export const planScaleUp = (v: PlannerView): PlannerDecision | null => {
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas >= targetSize) return null
   const n = statefulSet.replicas
-  const behind = Array.from({ length: n }, (_, i) => i).filter(
-    (i) => memberOfPodOrdinal(v, i)?.isCaughtUp !== true,
-  )
+  const behind = Array.from({ length: n }, (_, i) => i).filter((i) => memberOfPod(v, i)?.isCaughtUp !== true)
   if (behind.length > 0)
     return waitDecision(
       'ScalingUp',
-      `waiting for ${behind.map((i) => podNameOfOrdinal(v, i)).join(', ')} to catch up before adding more replicas`,
+      `waiting for ${behind.map((i) => podNameOf(v, i)).join(', ')} to catch up before adding more replicas`,
       500,
     )
   // A volume claim left by an earlier pod with this ordinal is reused only if its member is still in the
   // cluster, which happens if it joined while its pod was terminating.
-  const used = v.volumeClaimsByOrdinal.has(n) && memberOfPodOrdinal(v, n) === null
+  const used = v.claims.has(n) && memberOfPod(v, n) === null
   if (used) return planOldClaimDeletion(v, n)
   const to = Math.min(targetSize, n + MAX_PODS_ADDED_PER_STEP)
   // Add only one pod if the second new pod would find an old volume claim. A later reconcile handles it.
-  const until = v.volumeClaimsByOrdinal.has(n + 1) ? n + 1 : to
+  const until = v.claims.has(n + 1) ? n + 1 : to
   return {
-    step: resizeStatefulSetStep(
-      v,
-      until,
-      needsSurgePod(v) && n >= v.desiredScale.replicas ? 'surge' : 'grow',
-    ),
+    step: resizeStep(v, until, needsSurgePod(v) && n >= v.desiredScale.replicas ? 'surge' : 'grow'),
     reason: 'ScalingUp',
-    message: `adding ${formatCountWithNoun(until - n, 'replica')} (${until} of ${targetSize}); new replicas join as learners`,
+    message: `adding ${formatCount(until - n, 'replica')} (${until} of ${targetSize}); new replicas join as learners`,
   }
 }
 
 /** Deletes a leftover claim. A replica with the data of a removed member could never join. */
 const planOldClaimDeletion = (v: PlannerView, ordinal: number): PlannerDecision => {
-  const claim = v.volumeClaimsByOrdinal.get(ordinal)!
+  const claim = v.claims.get(ordinal)!
   if (claim.isTerminating)
     return waitDecision(
       'ScalingUp',
-      `waiting for the old volume of ${podNameOfOrdinal(v, ordinal)} to be deleted`,
+      `waiting for the old volume of ${podNameOf(v, ordinal)} to be deleted`,
       500,
     )
   // Keep the old volume until its pod has stopped, because that replica may still join the cluster.
-  if (v.podsByOrdinal.has(ordinal))
+  if (v.pods.has(ordinal))
     return waitDecision(
       'ScalingUp',
-      `waiting for ${podNameOfOrdinal(v, ordinal)} to stop before deleting its old volume`,
+      `waiting for ${podNameOf(v, ordinal)} to stop before deleting its old volume`,
       500,
     )
   return {
@@ -334,7 +326,7 @@ const planDrainBeforeRemoval = (
   m: RaftMemberWithHealth,
   ordinal: number,
 ): PlannerDecision | null => {
-  const [report, pod] = [v.statusReportsByOrdinal.get(ordinal), v.podsByOrdinal.get(ordinal)]
+  const [report, pod] = [v.reports.get(ordinal), v.pods.get(ordinal)]
   if (m.isLeader || report === undefined || pod === undefined || pod.isTerminating || !pod.isReady)
     return null
   if (report.isDraining)
@@ -353,8 +345,8 @@ const planDrainBeforeRemoval = (
 
 /** Undoes the drain of a replica whose scale-down was canceled. */
 export const planDrainCancellation = (v: PlannerView): PlannerDecision | null => {
-  for (const [ordinal, report] of v.statusReportsByOrdinal) {
-    const pod = v.podsByOrdinal.get(ordinal)
+  for (const [ordinal, report] of v.reports) {
+    const pod = v.pods.get(ordinal)
     if (!report.isDraining || ordinal >= desiredPodCount(v) || pod === undefined || pod.isTerminating)
       continue
     return {
@@ -398,9 +390,9 @@ export const planScaleDown = (v: PlannerView): PlannerDecision | null => {
   const member = v.raftMembers.find((m) => m.podOrdinal === top)
   if (member === undefined)
     return {
-      step: resizeStatefulSetStep(v, top, 'shrink'),
+      step: resizeStep(v, top, 'shrink'),
       reason: 'ScalingDown',
-      message: `${podNameOfOrdinal(v, top)} is no longer a member: scaling down to ${formatCountWithNoun(top, 'replica')}`,
+      message: `${podNameOf(v, top)} is no longer a member: scaling down to ${formatCount(top, 'replica')}`,
     }
   if (
     member.isLeader &&
@@ -421,6 +413,6 @@ export const planScaleDown = (v: PlannerView): PlannerDecision | null => {
     leader,
     member,
     'ScalingDown',
-    `scaling down to ${formatCountWithNoun(targetSize, 'replica')}, and ${member.name} has the highest ordinal`,
+    `scaling down to ${formatCount(targetSize, 'replica')}, and ${member.name} has the highest ordinal`,
   )
 }

@@ -4,23 +4,16 @@
 // nodes change.
 
 import { type SpecWithDefaults, withSpecDefaults } from '../api/defaults.ts'
-import type { ObservedCluster, ObservedMulticast } from '../api/observed.ts'
-import type { Condition } from '../api/types.ts'
+import type { ObservedInputs, ObservedMulticast } from '../api/observed.ts'
+import { type ConditionState, conditionState } from '../api/types.ts'
 import type { PlannerView } from './view.ts'
 
-type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 type MulticastRejection = { readonly reason: string; readonly message: string }
-
-/** The parts of the observed state that determine whether multicast can be enabled. */
-type MulticastDecisionInput = Pick<
-  ObservedCluster,
-  'trackerCluster' | 'statefulSet' | 'multicast' | 'operatorVersion'
->
 
 /**
  * True if pods get the multicast sidecar. Once enabled, the sidecar stays as long as the spec requests it.
  */
-export const shouldAddMulticastSidecar = (observed: MulticastDecisionInput): boolean => {
+export const shouldAddMulticastSidecar = (observed: ObservedInputs): boolean => {
   if (observed.multicast === null) return false
   return (
     observed.statefulSet?.hasMulticastSidecar === true ||
@@ -30,10 +23,10 @@ export const shouldAddMulticastSidecar = (observed: MulticastDecisionInput): boo
 
 /** Returns why multicast cannot work, or null if no obstacle is known. */
 const findMulticastRejection = (
-  observed: MulticastDecisionInput,
+  observed: ObservedInputs,
   environment: ObservedMulticast,
 ): MulticastRejection | null => {
-  const spec = withSpecDefaults(observed.trackerCluster.spec, observed.operatorVersion)
+  const spec = withSpecDefaults(observed.trackerCluster.spec)
   const { eligibleNodeCount, clustersUsingHostPorts, olderClusterUsingSameGroup, podSecurityLevel } =
     environment
   if (podSecurityLevel === 'baseline' || podSecurityLevel === 'restricted')
@@ -68,21 +61,11 @@ const countNodesNeeded = (spec: SpecWithDefaults, size: number): number =>
  * Returns the maximum number of replicas that the eligible nodes can hold, and at least the current size.
  * Returns Infinity if it is unknown or multicast is off.
  */
-export const maxSchedulableReplicas = (observed: MulticastDecisionInput, spec: SpecWithDefaults): number => {
+export const maxSchedulableReplicas = (observed: ObservedInputs, spec: SpecWithDefaults): number => {
   const nodes = observed.multicast?.eligibleNodeCount ?? null
   if (nodes === null || observed.statefulSet?.hasMulticastSidecar !== true) return Number.POSITIVE_INFINITY
   return Math.max(observed.statefulSet.replicasWhenNotHibernated, nodes - (spec.rollout.surge ? 1 : 0))
 }
-
-const conditionState = (
-  status: ConditionState['status'],
-  reason: string,
-  message: string,
-): ConditionState => ({
-  status,
-  reason,
-  message,
-})
 
 /**
  * Returns the MulticastReady condition, or null if multicast is disabled. Only the leader's sidecar responds
@@ -99,13 +82,13 @@ export const multicastReadyCondition = (v: PlannerView): ConditionState | null =
     (!v.objectDecisions.hasMulticastSidecar || rejection.reason === 'MulticastGroupInUse')
   )
     return conditionState('False', rejection.reason, rejection.message)
-  if (v.podsByOrdinal.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
+  if (v.pods.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
   const has = new Map(environment.sidecars.map((s) => [s.ordinal, s.error]))
-  if (statefulSet?.hasMulticastSidecar !== true || has.size < v.podsByOrdinal.size)
+  if (statefulSet?.hasMulticastSidecar !== true || has.size < v.pods.size)
     return conditionState(
       'Unknown',
       'RollingOut',
-      `${has.size} of ${v.podsByOrdinal.size} replicas have the multicast sidecar`,
+      `${has.size} of ${v.pods.size} replicas have the multicast sidecar`,
     )
   if (v.leader === null)
     return conditionState(

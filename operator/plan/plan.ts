@@ -6,7 +6,7 @@ import { formatCount } from '@skep/wire/format.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { PlannedKubeEvent, ReconcilePlan } from '../api/steps.ts'
 import type { Condition, LastOperatorStep } from '../api/types.ts'
-import { formatRfc3339, nonCryptoHashHex, parseTimestampToEpochMs } from '../api/units.ts'
+import { formatRfc3339, nonCryptoHashHex, parseTimestampMs } from '../api/units.ts'
 import { waitForCertificate } from './certificates.ts'
 import { computeClusterConditions, computeClusterStatus } from './conditions.ts'
 import { keyRotationWaitReason, planNextKeyRotationStep, waitIfNetworkKeyMissing } from './keys.ts'
@@ -24,10 +24,10 @@ import { shardsStatusOf } from './shards/status.ts'
 import {
   buildPlannerView,
   desiredPodCount,
-  memberOfPodOrdinal,
+  memberOfPod,
   type PlannerDecision,
   type PlannerView,
-  podNameOfOrdinal,
+  podNameOf,
   waitDecision,
 } from './view.ts'
 
@@ -109,9 +109,7 @@ export const planReconcile = (observed: ObservedCluster, nowMs: number): Reconci
   const ownStatus = computeClusterStatus(v, decision, settled, conditions)
   const status = { ...ownStatus, ...shardsStatusOf(v, ownStatus) }
   const watched =
-    v.objectDecisions.serviceTargetPodOrdinals.length > 0
-      ? FAILOVER_POLL_INTERVAL_MS
-      : Number.POSITIVE_INFINITY
+    v.objectDecisions.serviceTargets.length > 0 ? FAILOVER_POLL_INTERVAL_MS : Number.POSITIVE_INFINITY
   const due = Math.min(watched, Math.max(100, v.desiredScale.msUntilNextScalingDecision))
   const defaultDelayMs =
     decision.requeueAfterMs ??
@@ -151,9 +149,9 @@ const waitForPodsOrKeyRotation = (v: PlannerView): PlannerDecision | null => {
   for (let i = 0; i < desiredPodCount(v); i++) {
     const why = lifecycle.whyPodCannotStart(v, i)
     if (why !== null) return waitDecision('Starting', why)
-    const member = memberOfPodOrdinal(v, i)
-    if (v.podsByOrdinal.get(i)?.isReady === true && member?.isCaughtUp === true) continue
-    const report = v.statusReportsByOrdinal.get(i)
+    const member = memberOfPod(v, i)
+    if (v.pods.get(i)?.isReady === true && member?.isCaughtUp === true) continue
+    const report = v.reports.get(i)
     if (member !== null && !member.isReachableFromLeader)
       return report === undefined
         ? waitDecision(
@@ -167,7 +165,7 @@ const waitForPodsOrKeyRotation = (v: PlannerView): PlannerDecision | null => {
     const pendingReason = report?.bootstrapPendingReason || report?.notReadyReason || ''
     return waitDecision(
       'Starting',
-      `${podNameOfOrdinal(v, i)} is starting${pendingReason === '' ? '' : `: ${pendingReason}`}`,
+      `${podNameOf(v, i)} is starting${pendingReason === '' ? '' : `: ${pendingReason}`}`,
       500,
     )
   }
@@ -191,7 +189,7 @@ const repeatedStepBackoff = (v: PlannerView, decision: PlannerDecision): StepBac
     count: 1,
     at: formatRfc3339(v.nowMs),
   }
-  const agoMs = v.nowMs - parseTimestampToEpochMs(before?.at)
+  const agoMs = v.nowMs - parseTimestampMs(before?.at)
   if (before === null || before.fingerprint !== stepFingerprint || agoMs > STEP_BACKOFF_RESET_AFTER_MS)
     return { remainingDelayMs: 0, lastStep: fresh }
   const delay = Math.min(MAX_STEP_BACKOFF_MS, INITIAL_STEP_BACKOFF_MS * 2 ** Math.min(before.count, 20))
@@ -212,13 +210,7 @@ const stateHashedToDetectRepeats = (v: PlannerView): unknown => [
   v.observed.driftedObjects,
   v.observed.jobs.map((j) => [j.name, j.state]),
   v.observed.perReplicaServices,
-  v.observed.pods.map((p) => [
-    p.uid,
-    p.isReady,
-    p.isTerminating,
-    p.podTemplateRevision,
-    p.containerWaitingReason,
-  ]),
+  v.observed.pods.map((p) => [p.uid, p.isReady, p.isTerminating, p.podTemplateRevision, p.waitingReason]),
   v.observed.volumeClaims.map((c) => [c.uid, c.isTerminating, c.isOwnedByCluster]),
   v.leader?.memberID,
   v.raftMembers.map((m) => [m.id, m.isVoter, m.isReachableFromLeader, m.isCaughtUp]),

@@ -3,6 +3,7 @@
 // and rejoin. Recovery can lose data, so it starts only if a user sets the annotation with the cluster ID and
 // the exact confirmation text, and only while there is no quorum.
 
+import { formatCount } from '@skep/wire/format.ts'
 import { DATA_LOSS_CONFIRMATION_TEXT, USER_ACTION_ANNOTATIONS } from '../api/labels.ts'
 import type { QuorumRecoveryStatus } from '../api/types.ts'
 import { majorityOf } from '../api/units.ts'
@@ -10,11 +11,10 @@ import { countKnownVoters, countReachableVoters } from './membership.ts'
 import { planUnstartablePodRecreation } from './rollout.ts'
 import {
   countReadyPods,
-  formatCountWithNoun,
   type PlannerDecision,
   type PlannerView,
-  podNameOfOrdinal,
-  resizeStatefulSetStep,
+  podNameOf,
+  resizeStep,
   waitDecision,
 } from './view.ts'
 
@@ -61,7 +61,7 @@ const validateAndBeginRecovery = (v: PlannerView, annotation: string): PlannerDe
       'ControlAPIUnreachable',
       'not recovering: a replica is ready, so the cluster still has quorum',
     )
-  const tooEarly = [...v.unreachableSinceMsByOrdinal.values()].some(
+  const tooEarly = [...v.unreachableSinceMs.values()].some(
     (since) => v.nowMs - since < UNREACHABLE_BEFORE_RECOVERY_MS,
   )
   if (tooEarly)
@@ -92,7 +92,7 @@ const validateAndBeginRecovery = (v: PlannerView, annotation: string): PlannerDe
       size: v.observed.statefulSet?.replicasWhenNotHibernated ?? survivor + 1,
       message: '',
     },
-    `recovering from ${podNameOfOrdinal(v, survivor)}, which has the most up-to-date log; stopping all replicas first`,
+    `recovering from ${podNameOf(v, survivor)}, which has the most up-to-date log; stopping all replicas first`,
   )
 }
 
@@ -101,7 +101,7 @@ const validateAndBeginRecovery = (v: PlannerView, annotation: string): PlannerDe
  * then longest log.
  */
 const mostUpToDateReplicaOrdinal = (v: PlannerView): number | null => {
-  const candidates = [...v.statusReportsByOrdinal].filter(
+  const candidates = [...v.reports].filter(
     ([, r]) => r.clusterID === v.clusterID && r.removalReason === '' && r.bootstrapPendingReason === '',
   )
   candidates.sort(
@@ -145,14 +145,14 @@ const planCurrentRecoveryPhase = (v: PlannerView, r: QuorumRecoveryStatus): Plan
 const planStoppingAllPods = (v: PlannerView, r: QuorumRecoveryStatus, survivor: number): PlannerDecision => {
   if ((v.observed.statefulSet?.replicas ?? 0) > 0)
     return {
-      step: resizeStatefulSetStep(v, 0, 'recover'),
+      step: resizeStep(v, 0, 'recover'),
       reason: 'Recovering',
       message: 'stopping all replicas',
     }
   // Never force-delete the pod that the cluster is recovered from, because its process could keep writing to
   // the volume. The user has accepted the loss of the other replicas.
-  const stuck = [...v.podsByOrdinal.values()].find(
-    (p) => p.isTerminating && p.ordinal !== survivor && !v.statusReportsByOrdinal.has(p.ordinal),
+  const stuck = [...v.pods.values()].find(
+    (p) => p.isTerminating && p.ordinal !== survivor && !v.reports.has(p.ordinal),
   )
   if (stuck !== undefined)
     return {
@@ -160,15 +160,11 @@ const planStoppingAllPods = (v: PlannerView, r: QuorumRecoveryStatus, survivor: 
       reason: 'Recovering',
       message: `force-deleting the unreachable pod ${stuck.name}`,
     }
-  if (v.podsByOrdinal.size > 0)
-    return waitDecision(
-      'Recovering',
-      `waiting for ${formatCountWithNoun(v.podsByOrdinal.size, 'replica')} to stop`,
-      1000,
-    )
+  if (v.pods.size > 0)
+    return waitDecision('Recovering', `waiting for ${formatCount(v.pods.size, 'replica')} to stop`, 1000)
   return recordRecoveryPhaseDecision(
     { ...r, phase: 'Rewriting' },
-    `all replicas have stopped; converting ${podNameOfOrdinal(v, survivor)} to a single-member cluster`,
+    `all replicas have stopped; converting ${podNameOf(v, survivor)} to a single-member cluster`,
   )
 }
 
@@ -182,7 +178,7 @@ const planSurvivorLogRewrite = (
     return {
       step: { kind: 'run-job', purpose: 'recover', ordinal: survivor },
       reason: 'Recovering',
-      message: `running skep ctl recover --force on the volume of ${podNameOfOrdinal(v, survivor)}`,
+      message: `running skep ctl recover --force on the volume of ${podNameOf(v, survivor)}`,
     }
   if (job.state === 'failed')
     return waitDecision(
@@ -208,7 +204,7 @@ const planDeletionOfOtherVolumes = (
       reason: 'Recovering',
       message: 'deleting the completed recovery Job',
     }
-  const others = [...v.volumeClaimsByOrdinal.values()].filter((c) => c.ordinal !== survivor)
+  const others = [...v.claims.values()].filter((c) => c.ordinal !== survivor)
   const claim = others.find((c) => !c.isTerminating)
   if (claim !== undefined)
     return {
@@ -227,9 +223,9 @@ const planDeletionOfOtherVolumes = (
 const planRestartAfterRecovery = (v: PlannerView, r: QuorumRecoveryStatus): PlannerDecision => {
   if ((v.observed.statefulSet?.replicas ?? 0) === 0)
     return {
-      step: resizeStatefulSetStep(v, r.size, 'recover'),
+      step: resizeStep(v, r.size, 'recover'),
       reason: 'Recovering',
-      message: `starting ${formatCountWithNoun(r.size, 'replica')}`,
+      message: `starting ${formatCount(r.size, 'replica')}`,
     }
   // While there is no leader, recreate pods that cannot start and have an outdated pod template.
   if (v.leader === null)
@@ -246,6 +242,6 @@ const planRestartAfterRecovery = (v: PlannerView, r: QuorumRecoveryStatus): Plan
     }
   return recordRecoveryPhaseDecision(
     { ...r, phase: 'Done' },
-    `recovered from ${podNameOfOrdinal(v, r.survivor ?? 0)}`,
+    `recovered from ${podNameOf(v, r.survivor ?? 0)}`,
   )
 }

@@ -7,10 +7,10 @@ import type { ObservedPod } from '../api/observed.ts'
 import {
   chooseNextLeader,
   desiredPodCount,
-  memberOfPodOrdinal,
+  memberOfPod,
   type PlannerDecision,
   type PlannerView,
-  podNameOfOrdinal,
+  podNameOf,
   tolerableVoterFailures,
   votersOf,
   waitDecision,
@@ -24,9 +24,7 @@ const FIRST_RESPONSE_DEADLINE_MS = 60_000
 
 const podsWithOutdatedTemplate = (v: PlannerView): ObservedPod[] => {
   const revision = v.observed.statefulSet?.podTemplateRevision ?? ''
-  return revision === ''
-    ? []
-    : [...v.podsByOrdinal.values()].filter((p) => p.podTemplateRevision !== revision)
+  return revision === '' ? [] : [...v.pods.values()].filter((p) => p.podTemplateRevision !== revision)
 }
 
 /**
@@ -38,14 +36,14 @@ export const planUnstartablePodRecreation = (v: PlannerView): PlannerDecision | 
     (p) =>
       !p.isTerminating &&
       !p.isReady &&
-      NOT_RUNNING_REASON_PATTERN.test(p.containerWaitingReason) &&
-      !v.statusReportsByOrdinal.has(p.ordinal),
+      NOT_RUNNING_REASON_PATTERN.test(p.waitingReason) &&
+      !v.reports.has(p.ordinal),
   )
   if (pod === undefined) return null
   return {
     step: { kind: 'delete-pod', podName: pod.name, uid: pod.uid, force: false, cause: 'cannot start' },
     reason: 'RollingOut',
-    message: `${pod.name} is not running (${pod.containerWaitingReason}) and has an outdated template: recreating the pod and keeping its volume`,
+    message: `${pod.name} is not running (${pod.waitingReason}) and has an outdated template: recreating the pod and keeping its volume`,
   }
 }
 
@@ -56,7 +54,7 @@ export const planRollout = (v: PlannerView): PlannerDecision | null => {
     (p) =>
       !p.isReady &&
       !p.isTerminating &&
-      memberOfPodOrdinal(v, p.ordinal)?.isReachableFromLeader !== true &&
+      memberOfPod(v, p.ordinal)?.isReachableFromLeader !== true &&
       isPodPastResponseDeadline(v, p),
   )
   if (stuck !== undefined) return replacePodDecision(stuck, old.length, 'unreachable')
@@ -85,10 +83,10 @@ export const planRollout = (v: PlannerView): PlannerDecision | null => {
 
 /** True if the pod is at least a minute old and the operator has no recent status report from it. */
 const isPodPastResponseDeadline = (v: PlannerView, pod: ObservedPod): boolean =>
-  v.nowMs - pod.createdAtMs >= FIRST_RESPONSE_DEADLINE_MS && !v.statusReportsByOrdinal.has(pod.ordinal)
+  v.nowMs - pod.createdAtMs >= FIRST_RESPONSE_DEADLINE_MS && !v.reports.has(pod.ordinal)
 
 const oneIfVoterElseZero = (v: PlannerView, pod: ObservedPod): number =>
-  memberOfPodOrdinal(v, pod.ordinal)?.isVoter === true ? 1 : 0
+  memberOfPod(v, pod.ordinal)?.isVoter === true ? 1 : 0
 
 const replacePodDecision = (pod: ObservedPod, left: number, what: string): PlannerDecision => ({
   step: { kind: 'delete-pod', podName: pod.name, uid: pod.uid, force: false, cause: 'rollout' },
@@ -100,8 +98,8 @@ const replacePodDecision = (pod: ObservedPod, left: number, what: string): Plann
 const whyRolloutMustWait = (v: PlannerView): string | null => {
   const { statefulSet } = v.observed
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
-    const pod = v.podsByOrdinal.get(i)
-    if (pod === undefined || pod.isTerminating) return `${podNameOfOrdinal(v, i)} is starting`
+    const pod = v.pods.get(i)
+    if (pod === undefined || pod.isTerminating) return `${podNameOf(v, i)} is starting`
     if (!pod.isReady) return `${pod.name} is not ready`
     const settledMs = v.nowMs - (pod.readinessChangedAtMs ?? v.nowMs)
     if (
@@ -109,7 +107,7 @@ const whyRolloutMustWait = (v: PlannerView): string | null => {
       settledMs < v.spec.rollout.settleSeconds * 1000
     )
       return `${pod.name} has been ready for less than ${v.spec.rollout.settleSeconds} seconds`
-    const member = memberOfPodOrdinal(v, i)
+    const member = memberOfPod(v, i)
     if (member === null) return `${pod.name} is not a member yet`
     if (!member.isReachableFromLeader) return `${member.name} is unreachable`
     if (!member.isCaughtUp) return `${member.name} has not caught up`
@@ -137,12 +135,12 @@ export const waitIfVersionSkewTooLarge = (v: PlannerView): PlannerDecision | nul
     v.observed.trackerCluster.metadata.annotations?.[USER_ACTION_ANNOTATIONS.allowVersionSkew] ===
     v.spec.image.tag
   if (to === null || passed) return null
-  for (const [ordinal, r] of v.statusReportsByOrdinal) {
+  for (const [ordinal, r] of v.reports) {
     const from = parseMajorMinorVersion(r.skepVersion)
     if (from === null || (from[0] === to[0] && Math.abs(from[1] - to[1]) <= 1)) continue
     return waitDecision(
       'VersionSkew',
-      `${podNameOfOrdinal(v, ordinal)} runs ${r.skepVersion}, and ${v.spec.image.tag} is more than one minor version away: step through the ` +
+      `${podNameOf(v, ordinal)} runs ${r.skepVersion}, and ${v.spec.image.tag} is more than one minor version away: step through the ` +
         `intermediate versions, or set the annotation ${USER_ACTION_ANNOTATIONS.allowVersionSkew} to ${v.spec.image.tag}`,
     )
   }

@@ -5,7 +5,7 @@ import { formatCount } from '@skep/wire/format.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import type { ReplicaStatusReport } from '../api/observed.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
-import { formatRfc3339, parseTimestampToEpochMs } from '../api/units.ts'
+import { formatRfc3339, parseTimestampMs } from '../api/units.ts'
 
 /** Scale down only if the remaining replicas would stay below this fraction of their target load. */
 const SCALE_DOWN_LOAD_FRACTION = 0.7
@@ -17,7 +17,7 @@ export type DesiredScale = {
   /** Why the autoscaler changed the replica count in this reconcile, or '' if it did not. */
   readonly autoscaleChangeReason: string
   /** A warning that the swarm table is nearly full, which more replicas cannot fix. Empty otherwise. */
-  readonly swarmTableFullWarning: string
+  readonly tableFullWarning: string
   /** Milliseconds until the next scaling decision is due, or Infinity if none is pending. */
   readonly msUntilNextScalingDecision: number
 }
@@ -49,7 +49,7 @@ export const computeDesiredScale = (
   const fixed = {
     autoscalingState: null,
     autoscaleChangeReason: '',
-    swarmTableFullWarning: '',
+    tableFullWarning: '',
     msUntilNextScalingDecision: Number.POSITIVE_INFINITY,
   }
   if (a === undefined) return { ...fixed, replicas: spec.replicas }
@@ -57,7 +57,7 @@ export const computeDesiredScale = (
   // Start from the current size if the status was lost or autoscaling was just enabled.
   const before = clamp((status.autoscaling === undefined ? size : status.desiredReplicas) ?? spec.replicas)
   const share = Math.max(0, ...reports.map((r) => r.swarmTableUsedFraction))
-  const swarmTableFullWarning =
+  const tableFullWarning =
     share * 100 > a.memoryPercent
       ? `the swarm table is ${Math.round(share * 20) * 5}% full: every replica holds the whole table, so add memory instead of replicas`
       : ''
@@ -73,27 +73,27 @@ export const computeDesiredScale = (
   const highFrom = since(high && before < a.max, highSince)
   const lowFrom = since(low, lowSince)
   const due = (from: string | null, seconds: number): number =>
-    from === null ? Number.POSITIVE_INFINITY : parseTimestampToEpochMs(from) + seconds * 1000 - nowMs
+    from === null ? Number.POSITIVE_INFINITY : parseTimestampMs(from) + seconds * 1000 - nowMs
   const [up, down] = [due(highFrom, a.upAfterSeconds), due(lowFrom, a.downAfterSeconds)]
   const per = `${formatCount(a.announcesPerSecondPerReplica, 'announce')} per second per replica`
   if (up <= 0)
     return scaleWithNewReplicaCount(
       before + 1,
-      swarmTableFullWarning,
+      tableFullWarning,
       nowMs,
       `more than ${per} for ${formatCount(a.upAfterSeconds, 'second')}`,
     )
   if (down <= 0)
     return scaleWithNewReplicaCount(
       before - 1,
-      swarmTableFullWarning,
+      tableFullWarning,
       nowMs,
       `the load of the last ${a.downAfterSeconds} seconds fits on one replica fewer`,
     )
   return {
     replicas: before,
     autoscaleChangeReason: '',
-    swarmTableFullWarning,
+    tableFullWarning,
     msUntilNextScalingDecision: Math.min(up, down),
     autoscalingState: {
       ...(highFrom === null ? {} : { highSince: highFrom }),
@@ -109,12 +109,12 @@ export const computeDesiredScale = (
  */
 const scaleWithNewReplicaCount = (
   replicas: number,
-  swarmTableFullWarning: string,
+  tableFullWarning: string,
   nowMs: number,
   why: string,
 ): DesiredScale => ({
   replicas,
-  swarmTableFullWarning,
+  tableFullWarning,
   msUntilNextScalingDecision: Number.POSITIVE_INFINITY,
   autoscalingState: { lastChange: formatRfc3339(nowMs) },
   autoscaleChangeReason: why,

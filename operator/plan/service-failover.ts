@@ -6,13 +6,7 @@
 // reach it. Failback is delayed to prevent flapping.
 
 import { countReplicasWithOwnServices } from './decisions.ts'
-import {
-  joinNames,
-  memberOfPodOrdinal,
-  type PlannerDecision,
-  type PlannerView,
-  podNameOfOrdinal,
-} from './view.ts'
+import { joinNames, memberOfPod, type PlannerDecision, type PlannerView, podNameOf } from './view.ts'
 
 /** Polling interval for replica status when per-replica Services are enabled. */
 export const FAILOVER_POLL_INTERVAL_MS = 2000
@@ -32,29 +26,26 @@ export const planServiceFailover = (v: PlannerView): PlannerDecision | null => {
     step: {
       kind: 'apply',
       objects: changed.map(({ name }) => ({ kind: 'Service', name })),
-      objectDecisions: { ...v.objectDecisions, serviceTargetPodOrdinals: desired },
+      objectDecisions: { ...v.objectDecisions, serviceTargets: desired },
     },
     reason: failedOver.length > 0 ? 'ServiceFailover' : 'ServiceFailback',
     message: [
       ...failedOver.map(
-        (i) =>
-          `${podNameOfOrdinal(v, i)} is unavailable: its Services now route to ${podNameOfOrdinal(v, desired[i]!)}`,
+        (i) => `${podNameOf(v, i)} is unavailable: its Services now route to ${podNameOf(v, desired[i]!)}`,
       ),
       ...(failedBack.length === 0
         ? []
         : [
-            `${joinNames(failedBack.map((i) => ({ name: podNameOfOrdinal(v, i) })))}: Services route to their own replica again`,
+            `${joinNames(failedBack.map((i) => ({ name: podNameOf(v, i) })))}: Services route to their own replica again`,
           ]),
     ].join('; '),
   }
 }
 
 const desiredServiceTargetOrdinals = (v: PlannerView): number[] => {
-  const { serviceTargetPodOrdinals } = v.objectDecisions
-  const healthy = [...v.podsByOrdinal.keys()]
-    .filter((i) => canReplicaServeClients(v, i))
-    .sort((a, b) => a - b)
-  return serviceTargetPodOrdinals.map((now, i) => {
+  const { serviceTargets } = v.objectDecisions
+  const healthy = [...v.pods.keys()].filter((i) => canReplicaServeClients(v, i)).sort((a, b) => a - b)
+  return serviceTargets.map((now, i) => {
     // Keep routing to the substitute replica until the Service's own replica has been ready for
     // FAILBACK_DELAY_MS, unless the substitute fails too.
     if (healthy.includes(i) && (now === i || isPastFailbackDelay(v, i) || !healthy.includes(now))) return i
@@ -63,7 +54,7 @@ const desiredServiceTargetOrdinals = (v: PlannerView): number[] => {
 }
 
 const isPastFailbackDelay = (v: PlannerView, ordinal: number): boolean => {
-  const since = v.podsByOrdinal.get(ordinal)?.readinessChangedAtMs ?? null
+  const since = v.pods.get(ordinal)?.readinessChangedAtMs ?? null
   return since === null || v.nowMs - since >= FAILBACK_DELAY_MS
 }
 
@@ -72,15 +63,15 @@ const isPastFailbackDelay = (v: PlannerView, ordinal: number): boolean => {
  * seconds from missed heartbeats, while Kubernetes takes most of a minute.
  */
 const canReplicaServeClients = (v: PlannerView, ordinal: number): boolean => {
-  const pod = v.podsByOrdinal.get(ordinal)
+  const pod = v.pods.get(ordinal)
   if (pod === undefined || !pod.isReady || pod.isTerminating) return false
-  if (v.statusReportsByOrdinal.get(ordinal)?.isDraining === true) return false
+  if (v.reports.get(ordinal)?.isDraining === true) return false
   const observed = v.observed.members.find((m) => m.ordinal === ordinal)
   return (
     observed === undefined ||
     observed.error === '' ||
     v.leader === null ||
-    memberOfPodOrdinal(v, ordinal)?.isReachableFromLeader !== false
+    memberOfPod(v, ordinal)?.isReachableFromLeader !== false
   )
 }
 

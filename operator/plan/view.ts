@@ -13,7 +13,7 @@ import type {
 } from '../api/observed.ts'
 import type { OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
 import type { QuorumRecoveryStatus, TrackerClusterStatus } from '../api/types.ts'
-import { largestOddAtMost, majorityOf, parseDurationToMs, parseTimestampToEpochMs } from '../api/units.ts'
+import { largestOddAtMost, majorityOf, parseDurationToMs, parseTimestampMs } from '../api/units.ts'
 import { decideOwnedObjects, recordedClusterId } from './decisions.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
 import { computeDesiredScale, type DesiredScale, withReadReplicas } from './scaling.ts'
@@ -37,7 +37,7 @@ export type PlannerDecision = {
   readonly reason: string
   readonly message: string
   /** Delay until the next reconcile. If absent, the planner chooses one based on the kind of step. */
-  readonly requeueAfterMs?: number
+  readonly requeueAfterMs?: number | undefined
   /** Progress of the recovery from quorum loss, to be written to status.recovery. */
   readonly quorumRecoveryStatus?: QuorumRecoveryStatus
 }
@@ -72,9 +72,9 @@ export type PlannerView = {
   /** The number of replicas that this shard gets in addition, because it carries a hot torrent. */
   readonly readReplicas: number
   /** Recent status reports of the current pods, by ordinal. */
-  readonly statusReportsByOrdinal: ReadonlyMap<number, ReplicaStatusReport>
-  readonly podsByOrdinal: ReadonlyMap<number, ObservedPod>
-  readonly volumeClaimsByOrdinal: ReadonlyMap<number, ObservedVolumeClaim>
+  readonly reports: ReadonlyMap<number, ReplicaStatusReport>
+  readonly pods: ReadonlyMap<number, ObservedPod>
+  readonly claims: ReadonlyMap<number, ObservedVolumeClaim>
   /** The Raft leader, or null if no recent status report shows a current leader. */
   readonly leader: RaftLeader | null
   /** The members as the leader sees them. Empty if there is no leader. */
@@ -83,17 +83,17 @@ export type PlannerView = {
    * By ordinal, the time since which neither the operator nor the leader has heard from the replica, in
    * milliseconds since the epoch.
    */
-  readonly unreachableSinceMsByOrdinal: ReadonlyMap<number, number>
+  readonly unreachableSinceMs: ReadonlyMap<number, number>
 }
 
 export const buildPlannerView = (observed: ObservedCluster, nowMs: number): PlannerView => {
   const { metadata } = observed.trackerCluster
   const status = observed.trackerCluster.status ?? {}
   const spec = withSpecDefaults(observed.trackerCluster.spec, observed.operatorVersion)
-  const podsByOrdinal = new Map(observed.pods.map((p) => [p.ordinal, p]))
-  const statusReportsByOrdinal = recentReportsByOrdinal(observed, podsByOrdinal)
+  const pods = new Map(observed.pods.map((p) => [p.ordinal, p]))
+  const reports = recentReportsByOrdinal(observed, pods)
   const clusterID = recordedClusterId(observed)
-  const leader = findRaftLeader(observed, statusReportsByOrdinal, clusterID)
+  const leader = findRaftLeader(observed, reports, clusterID)
   const raftMembers = leader === null ? [] : membersSeenByLeader(metadata.name, spec, leader)
   // The tracker applies hysteresis to this number. It is kept through elections.
   const readReplicas =
@@ -102,7 +102,7 @@ export const buildPlannerView = (observed: ObservedCluster, nowMs: number): Plan
     computeDesiredScale(
       withReadReplicas(spec, readReplicas),
       status,
-      [...statusReportsByOrdinal.values()],
+      [...reports.values()],
       observed.statefulSet?.replicasWhenNotHibernated ?? null,
       nowMs,
     ),
@@ -122,17 +122,12 @@ export const buildPlannerView = (observed: ObservedCluster, nowMs: number): Plan
       Math.min(desired.replicas, spec.autoscaling?.max ?? spec.replicas, spec.maxVoters),
     ),
     readReplicas,
-    statusReportsByOrdinal,
-    podsByOrdinal,
-    volumeClaimsByOrdinal: new Map(observed.volumeClaims.map((c) => [c.ordinal, c])),
+    reports,
+    pods,
+    claims: new Map(observed.volumeClaims.map((c) => [c.ordinal, c])),
     leader,
     raftMembers,
-    unreachableSinceMsByOrdinal: findUnreachableSinceTimes(
-      observed,
-      statusReportsByOrdinal,
-      raftMembers,
-      nowMs,
-    ),
+    unreachableSinceMs: findUnreachableSinceTimes(observed, reports, raftMembers, nowMs),
   }
 }
 
@@ -198,7 +193,7 @@ const membersSeenByLeader = (
       isLeader || (m.lastContactMsAgo !== null && m.lastContactMsAgo <= deadAfterMs)
     const isCaughtUp =
       isLeader ||
-      (isReachableFromLeader && m.lagInLogEntries !== null && m.lagInLogEntries <= MAX_CAUGHT_UP_LAG_ENTRIES)
+      (isReachableFromLeader && m.lagEntries !== null && m.lagEntries <= MAX_CAUGHT_UP_LAG_ENTRIES)
     return {
       ...m,
       podOrdinal: parseOrdinalSuffix(cluster, m.name),
@@ -223,7 +218,7 @@ const findUnreachableSinceTimes = (
     const before = observed.trackerCluster.status?.members?.find(
       (m) => m.name === replicaPodName(cluster, i),
     )?.unreachableSince
-    const since = parseTimestampToEpochMs(before)
+    const since = parseTimestampMs(before)
     // Round the time down to whole seconds, as the status stores it, so that the next reconcile sees the same
     // value.
     silent.set(i, Number.isNaN(since) ? Math.floor(nowMs / 1000) * 1000 : since)
@@ -234,7 +229,7 @@ const findUnreachableSinceTimes = (
 export const votersOf = (v: PlannerView): RaftMemberWithHealth[] => v.raftMembers.filter((m) => m.isVoter)
 
 /** Returns the Raft member of the pod with this ordinal. If two have its name, the live one is preferred. */
-export const memberOfPodOrdinal = (v: PlannerView, ordinal: number): RaftMemberWithHealth | null => {
+export const memberOfPod = (v: PlannerView, ordinal: number): RaftMemberWithHealth | null => {
   const named = v.raftMembers.filter((m) => m.podOrdinal === ordinal)
   return named.find((m) => m.isReachableFromLeader) ?? named[0] ?? null
 }
@@ -259,7 +254,7 @@ export const needsSurgePod = (v: PlannerView): boolean => {
   const { statefulSet } = v.observed
   if (statefulSet === null) return false
   if (statefulSet.podTemplateRevision === '') return v.status.surge === true
-  return [...v.podsByOrdinal.values()].some(
+  return [...v.pods.values()].some(
     (p) => p.ordinal < v.desiredScale.replicas && p.podTemplateRevision !== statefulSet.podTemplateRevision,
   )
 }
@@ -284,20 +279,19 @@ export const chooseNextLeader = (
   return candidates.sort((a, b) => a.podOrdinal! - b.podOrdinal!)[0] ?? null
 }
 
-export const podNameOfOrdinal = (v: PlannerView, ordinal: number): string =>
-  replicaPodName(v.clusterName, ordinal)
-export const claimNameOfOrdinal = (v: PlannerView, ordinal: number): string =>
+export const podNameOf = (v: PlannerView, ordinal: number): string => replicaPodName(v.clusterName, ordinal)
+export const claimNameOf = (v: PlannerView, ordinal: number): string =>
   replicaClaimName(v.clusterName, ordinal)
 
 export const waitDecision = (reason: string, message: string, requeueAfterMs?: number): PlannerDecision => ({
   step: { kind: 'none' },
   reason,
   message,
-  ...(requeueAfterMs === undefined ? {} : { requeueAfterMs }),
+  requeueAfterMs,
 })
 
 /** Returns a step that resizes the StatefulSet to `to` replicas, with the desired object state to match. */
-export const resizeStatefulSetStep = (
+export const resizeStep = (
   v: PlannerView,
   toReplicas: number,
   cause: Extract<ReconcileStep, { kind: 'set-size' }>['cause'],
@@ -319,5 +313,3 @@ export const resizeStatefulSetStep = (
 
 export const joinNames = (ms: readonly { readonly name: string }[]): string =>
   ms.map((m) => m.name).join(', ')
-export const formatCountWithNoun = (n: number, one: string, several = `${one}s`): string =>
-  `${n} ${n === 1 ? one : several}`

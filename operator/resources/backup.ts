@@ -6,12 +6,13 @@
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import { BACKUP_NAME_LABEL, ownerReferencesTo, standardLabels } from '../api/labels.ts'
-import { CONTROL_API_PORT, headlessServiceName, replicaPodName, serviceAccountName } from '../api/names.ts'
+import { CONTROL_API_PORT, headlessServiceName, replicaPodName } from '../api/names.ts'
 import { applyDefaults } from '../api/schema.ts'
-import { BACKUP_SPEC_SCHEMA, type TrackerBackup, type TrackerCluster } from '../api/types.ts'
+import { BACKUP_SPEC_SCHEMA, type TrackerBackup } from '../api/types.ts'
 import { SERVER_CERTIFICATE_PATH, serverCertificateOnlyVolume } from './certificates.ts'
 import { NETWORK_KEY_MOUNT_PATH } from './config.ts'
-import { BACKUP_MOUNT_PATH, buildJobPodSpec, networkKeySecretRefOf } from './jobs.ts'
+import { BACKUP_MOUNT_PATH, buildJobPodSpec, claimVolume } from './jobs.ts'
+import { NETWORK_KEY_MOUNT, networkKeyVolume } from './pod.ts'
 
 /** Time limit for a backup Job. */
 const BACKUP_JOB_DEADLINE_SECONDS = 3600
@@ -47,7 +48,6 @@ export const buildBackupVolumeClaim = (backup: TrackerBackup): KubeObject | null
 /** Returns the backup Job or CronJob. It tries the `size` replicas in turn until one returns a snapshot. */
 export const buildBackupJobOrCronJob = (
   backup: TrackerBackup,
-  cluster: TrackerCluster,
   s: SpecWithDefaults,
   size: number,
 ): KubeObject => {
@@ -58,18 +58,18 @@ export const buildBackupJobOrCronJob = (
     labels: backupLabels(backup),
     ownerReferences: ownerReferencesTo(backup),
   }
+  const { clusterName } = backup.spec
+  const certificate = serverCertificateOnlyVolume(clusterName, s)
   const job = {
     backoffLimit: 2,
     activeDeadlineSeconds: BACKUP_JOB_DEADLINE_SECONDS,
     template: {
       metadata: { labels: backupLabels(backup) },
-      spec: buildJobPodSpec(s, {
-        args: backupArgsOf(backup, s, size),
-        serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(cluster.metadata.name),
-        volumeClaimMounts: [{ name: 'backup', claim: backupClaimName(backup), path: BACKUP_MOUNT_PATH }],
-        secret: networkKeySecretRefOf(cluster.metadata.name, s),
-        serverCertificateVolume: serverCertificateOnlyVolume(cluster.metadata.name, s),
-      }),
+      spec: buildJobPodSpec(clusterName, s, backupArgsOf(backup, s, size), [
+        claimVolume('backup', backupClaimName(backup), BACKUP_MOUNT_PATH),
+        { volume: networkKeyVolume(clusterName, s), mount: NETWORK_KEY_MOUNT },
+        ...(certificate === null ? [] : [certificate]),
+      ]),
     },
   }
   if (backup.spec.schedule === undefined) return { apiVersion: 'batch/v1', kind: 'Job', metadata, spec: job }

@@ -11,7 +11,7 @@ import {
 } from '../api/labels.ts'
 import { certificateSecretName, headlessServiceName, httpServiceName } from '../api/names.ts'
 import type { TlsMode, TrackerCluster } from '../api/types.ts'
-import { formatRfc3339, nonCryptoHashHex, parseTimestampToEpochMs } from '../api/units.ts'
+import { formatRfc3339, nonCryptoHashHex, parseTimestampMs } from '../api/units.ts'
 
 /** A newly issued certificate with its CA and keys, in PEM format. */
 export type IssuedCertificate = {
@@ -110,7 +110,7 @@ const isCertificateCurrent = (
   nowMs: number,
 ): boolean =>
   annotations[CERT_HOSTS_HASH_ANNOTATION] === namesHash &&
-  parseTimestampToEpochMs(annotations[CERT_RENEWAL_TIME_ANNOTATION]) > nowMs
+  parseTimestampMs(annotations[CERT_RENEWAL_TIME_ANNOTATION]) > nowMs
 
 const buildTlsSecret = (
   resource: TrackerCluster,

@@ -18,32 +18,13 @@ export const firstDriftedFieldPath = (desired: KubeObject, actual: KubeObject): 
 
 const findMismatchPath = (desired: unknown, actual: unknown, path: string): string | null => {
   if (isEmptyValue(desired)) return isEmptyValue(actual) ? null : path
-  if (Array.isArray(desired)) {
-    if (!Array.isArray(actual) || actual.length !== desired.length) return path
-    return firstNonNullResult(
-      desired.map((item, i) => () => findMismatchPath(item, actual[i], `${path}[${i}]`)),
-    )
-  }
-  if (typeof desired === 'object') {
-    if (typeof actual !== 'object' || actual === null || Array.isArray(actual)) return path
-    return firstNonNullResult(
-      Object.entries(desired as object).map(
-        ([key, value]) =>
-          () =>
-            findMismatchPath(
-              value,
-              (actual as Record<string, unknown>)[key],
-              path === '' ? key : `${path}.${key}`,
-            ),
-      ),
-    )
-  }
-  return isSameScalarOrQuantity(desired, actual, path) ? null : path
-}
-
-const firstNonNullResult = (checks: readonly (() => string | null)[]): string | null => {
-  for (const check of checks) {
-    const found = check()
+  if (typeof desired !== 'object') return isSameScalarOrQuantity(desired, actual, path) ? null : path
+  const isList = Array.isArray(desired)
+  if (typeof actual !== 'object' || actual === null || Array.isArray(actual) !== isList) return path
+  if (isList && desired.length !== (actual as unknown[]).length) return path
+  for (const [key, value] of Object.entries(desired!)) {
+    const childPath = isList ? `${path}[${key}]` : path === '' ? key : `${path}.${key}`
+    const found = findMismatchPath(value, (actual as Record<string, unknown>)[key], childPath)
     if (found !== null) return found
   }
   return null

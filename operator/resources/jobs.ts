@@ -4,19 +4,12 @@
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import { JOB_PURPOSE_LABEL, ownedObjectMetadata, REPLICA_ORDINAL_LABEL } from '../api/labels.ts'
-import {
-  jobName,
-  networkKeySecretName,
-  replicaClaimName,
-  replicaDnsNameAndPort,
-  replicaPodName,
-  serviceAccountName,
-} from '../api/names.ts'
+import { jobName, replicaClaimName, replicaDnsNameAndPort, replicaPodName } from '../api/names.ts'
 import type { JobPurpose } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import type { VolumeAndMount } from './certificates.ts'
-import { DATA_MOUNT_PATH, NETWORK_KEY_MOUNT_PATH } from './config.ts'
-import { containerSecurityContextOf, imageReferenceOf, podSecurityContextOf, SKEP_COMMAND } from './pod.ts'
+import { DATA_MOUNT_PATH } from './config.ts'
+import { containerSecurityContextOf, imageReferenceOf, SKEP_COMMAND, sharedPodFields } from './pod.ts'
 
 /** Mount path of the backup volume. */
 export const BACKUP_MOUNT_PATH = '/backup'
@@ -27,7 +20,7 @@ const MAX_JOB_ATTEMPTS = 3
 const JOB_RESOURCE_REQUESTS = { cpu: '20m', memory: '128Mi' } as const
 
 /** The claim and file to restore from. Without `file`, the newest backup is used. */
-export type BackupToRestore = { readonly claimName: string; readonly file?: string }
+export type BackupToRestore = { readonly claimName: string; readonly file?: string | undefined }
 
 export const buildReplicaVolumeJob = (
   resource: TrackerCluster,
@@ -43,7 +36,7 @@ export const buildReplicaVolumeJob = (
     [JOB_PURPOSE_LABEL]: purpose,
     [REPLICA_ORDINAL_LABEL]: String(ordinal),
   }
-  const backup = source === null ? [] : [{ name: 'backup', claim: source.claimName, path: BACKUP_MOUNT_PATH }]
+  const backup = source === null ? [] : [claimVolume('backup', source.claimName, BACKUP_MOUNT_PATH)]
   return {
     apiVersion: 'batch/v1',
     kind: 'Job',
@@ -53,15 +46,10 @@ export const buildReplicaVolumeJob = (
       activeDeadlineSeconds: JOB_DEADLINE_SECONDS,
       template: {
         metadata: { labels: jobLabels },
-        spec: buildJobPodSpec(s, {
-          args: jobArgsOf(name, namespace, purpose, ordinal, source),
-          serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(name),
-          volumeClaimMounts: [
-            { name: 'data', claim: replicaClaimName(name, ordinal), path: DATA_MOUNT_PATH },
-            ...backup,
-          ],
-          secret: null,
-        }),
+        spec: buildJobPodSpec(name, s, jobArgsOf(name, namespace, purpose, ordinal, source), [
+          claimVolume('data', replicaClaimName(name, ordinal), DATA_MOUNT_PATH),
+          ...backup,
+        ]),
       },
     },
   }
@@ -96,35 +84,15 @@ const jobArgsOf = (
   }
 }
 
-type JobPodOptions = {
-  readonly args: readonly string[]
-  readonly serviceAccountName: string
-  readonly volumeClaimMounts: readonly {
-    readonly name: string
-    readonly claim: string
-    readonly path: string
-  }[]
-  /** Secret name and entry of the network key, or null if the Job does not need it. */
-  readonly secret: { readonly name: string; readonly key: string } | null
-  /** A volume with the replicas' TLS certificate, without its private key, so the Job can verify them. */
-  readonly serverCertificateVolume?: VolumeAndMount | null
-}
-
 /** Returns a Job's pod spec, with the same security restrictions as a replica. */
 export const buildJobPodSpec = (
+  cluster: string,
   s: SpecWithDefaults,
-  { args, serviceAccountName, volumeClaimMounts, secret, serverCertificateVolume = null }: JobPodOptions,
+  args: readonly string[],
+  volumes: readonly VolumeAndMount[],
 ): object => ({
   restartPolicy: 'Never',
-  serviceAccountName,
-  automountServiceAccountToken: false,
-  enableServiceLinks: false,
-  securityContext: podSecurityContextOf(s),
-  ...(s.image.pullSecrets.length === 0
-    ? {}
-    : { imagePullSecrets: s.image.pullSecrets.map((name) => ({ name })) }),
-  ...(Object.keys(s.pod.nodeSelector).length === 0 ? {} : { nodeSelector: s.pod.nodeSelector }),
-  ...(s.pod.tolerations.length === 0 ? {} : { tolerations: s.pod.tolerations }),
+  ...sharedPodFields(cluster, s),
   containers: [
     {
       name: 'job',
@@ -138,37 +106,16 @@ export const buildJobPodSpec = (
       },
       securityContext: containerSecurityContextOf(s),
       terminationMessagePolicy: 'FallbackToLogsOnError',
-      volumeMounts: [
-        ...volumeClaimMounts.map(({ name, path }) => ({ name, mountPath: path })),
-        ...(secret === null ? [] : [{ name: 'key', mountPath: NETWORK_KEY_MOUNT_PATH, readOnly: true }]),
-        ...(serverCertificateVolume === null ? [] : [serverCertificateVolume.mount]),
-        { name: 'tmp', mountPath: '/tmp' },
-      ],
+      volumeMounts: [...volumes.map(({ mount }) => mount), { name: 'tmp', mountPath: '/tmp' }],
     },
   ],
   volumes: [
-    ...volumeClaimMounts.map(({ name, claim }) => ({ name, persistentVolumeClaim: { claimName: claim } })),
-    ...(secret === null
-      ? []
-      : [
-          {
-            name: 'key',
-            secret: {
-              secretName: secret.name,
-              defaultMode: 0o440,
-              items: [{ key: secret.key, path: 'network.key' }],
-            },
-          },
-        ]),
-    ...(serverCertificateVolume === null ? [] : [serverCertificateVolume.volume]),
+    ...volumes.map(({ volume }) => volume),
     { name: 'tmp', emptyDir: { medium: 'Memory', sizeLimit: '16Mi' } },
   ],
 })
 
-export const networkKeySecretRefOf = (
-  cluster: string,
-  s: SpecWithDefaults,
-): { name: string; key: string } => ({
-  name: s.networkKey.secretName ?? networkKeySecretName(cluster),
-  key: s.networkKey.key,
+export const claimVolume = (name: string, claimName: string, mountPath: string): VolumeAndMount => ({
+  volume: { name, persistentVolumeClaim: { claimName } },
+  mount: { name, mountPath },
 })

@@ -56,7 +56,7 @@ export const buildDesiredObjects = (
   const keys = (): StoredNetworkKeys =>
     existing.networkKeys ?? {
       keysActiveFirst: [generate.generateNetworkKey()],
-      rotateKeyAnnotationValue: '',
+      rotationId: '',
       phase: 'Done',
     }
   return [
@@ -75,7 +75,7 @@ export const buildDesiredObjects = (
     ...(shardNumberOf(resource) === 0
       ? [buildHeadlessService(resource), buildUdpService(resource, s), buildHttpService(resource, s)]
       : []),
-    ...decisions.serviceTargetPodOrdinals.flatMap((target, ordinal) =>
+    ...decisions.serviceTargets.flatMap((target, ordinal) =>
       buildPerReplicaServices(resource, s, ordinal, target),
     ),
     buildPodDisruptionBudget(resource),

@@ -54,7 +54,7 @@ const POD_SECURITY_CONTEXT = {
   seccompProfile: { type: 'RuntimeDefault' },
 } as const
 
-export const podSecurityContextOf = ({ pod }: SpecWithDefaults): object =>
+const podSecurityContextOf = ({ pod }: SpecWithDefaults): object =>
   pod.securityContext ?? POD_SECURITY_CONTEXT
 
 export const containerSecurityContextOf = ({ pod }: SpecWithDefaults): object =>
@@ -64,9 +64,6 @@ const DEFAULT_CPU_REQUEST = '100m'
 
 export const imageReferenceOf = ({ image }: SpecWithDefaults): string => `${image.repository}:${image.tag}`
 
-/** True if /stats and /metrics move to the health port, which no Service exposes. This is the default. */
-const servesStatsOnHealthPort = ({ spec }: TrackerCluster): boolean => spec.options?.['stats-port'] !== 'http'
-
 /** Returns the StatefulSet's pod template, with `sidecars` as additional containers. */
 export const buildPodTemplate = (
   resource: TrackerCluster,
@@ -75,7 +72,8 @@ export const buildPodTemplate = (
 ): object => {
   const { name, annotations } = resource.metadata
   const restart = annotations?.[USER_ACTION_ANNOTATIONS.rollingRestart]
-  const hidesStats = servesStatsOnHealthPort(resource)
+  // By default, /stats and /metrics move to the health port, which no Service exposes.
+  const hidesStats = s.options['stats-port'] !== 'http'
   return {
     metadata: {
       // The operator's labels come last so that user labels cannot remove a pod from its Services.
@@ -95,11 +93,7 @@ export const buildPodTemplate = (
     },
     spec: {
       ...schedulingConstraints(name, s),
-      serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(name),
-      automountServiceAccountToken: false,
-      // Kubernetes' Service environment variables are disabled because they could be mistaken for Skep
-      // options.
-      enableServiceLinks: false,
+      ...sharedPodFields(name, s),
       // Shorten the DNS timeout. If a DNS server's node fails, lookups of other replicas then time out after
       // about two seconds instead of ten.
       dnsConfig: {
@@ -109,28 +103,42 @@ export const buildPodTemplate = (
         ],
       },
       terminationGracePeriodSeconds: s.pod.terminationGracePeriodSeconds,
-      securityContext: podSecurityContextOf(s),
-      ...(s.image.pullSecrets.length === 0
-        ? {}
-        : { imagePullSecrets: s.image.pullSecrets.map((secret) => ({ name: secret })) }),
       containers: [buildTrackerContainer(s, hidesStats), ...sidecars],
       volumes: [
         { name: 'config', configMap: { name: configMapName(name) } },
-        {
-          name: 'key',
-          secret: {
-            secretName: s.networkKey.secretName ?? networkKeySecretName(name),
-            // Make the Secret's files readable only by their owner and the pod's fsGroup.
-            defaultMode: 0o440,
-            items: [{ key: s.networkKey.key, path: 'network.key' }],
-          },
-        },
+        networkKeyVolume(name, s),
         ...certificateVolumes(name, s),
         { name: 'tmp', emptyDir: { medium: 'Memory', sizeLimit: '16Mi' } },
       ],
     },
   }
 }
+
+/** Returns the fields that the pods of replicas and of Jobs have in common. */
+export const sharedPodFields = (cluster: string, s: SpecWithDefaults): object => ({
+  serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(cluster),
+  automountServiceAccountToken: false,
+  // Kubernetes' Service environment variables could be mistaken for Skep options.
+  enableServiceLinks: false,
+  securityContext: podSecurityContextOf(s),
+  ...(s.image.pullSecrets.length === 0
+    ? {}
+    : { imagePullSecrets: s.image.pullSecrets.map((name) => ({ name })) }),
+  ...(Object.keys(s.pod.nodeSelector).length === 0 ? {} : { nodeSelector: s.pod.nodeSelector }),
+  ...(s.pod.tolerations.length === 0 ? {} : { tolerations: s.pod.tolerations }),
+})
+
+export const NETWORK_KEY_MOUNT = { name: 'key', mountPath: NETWORK_KEY_MOUNT_PATH, readOnly: true }
+
+export const networkKeyVolume = (cluster: string, { networkKey }: SpecWithDefaults): object => ({
+  name: 'key',
+  secret: {
+    secretName: networkKey.secretName ?? networkKeySecretName(cluster),
+    // Make the Secret's files readable only by their owner and the pod's fsGroup.
+    defaultMode: 0o440,
+    items: [{ key: networkKey.key, path: 'network.key' }],
+  },
+})
 
 const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object => {
   const { udp, http } = containerPorts(s)
@@ -181,7 +189,7 @@ const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object
     volumeMounts: [
       { name: 'data', mountPath: DATA_MOUNT_PATH },
       { name: 'config', mountPath: CONFIG_MOUNT_PATH, readOnly: true },
-      { name: 'key', mountPath: NETWORK_KEY_MOUNT_PATH, readOnly: true },
+      NETWORK_KEY_MOUNT,
       ...certificateMounts(s),
       { name: 'tmp', mountPath: '/tmp' },
     ],
@@ -233,8 +241,6 @@ const schedulingConstraints = (cluster: string, s: SpecWithDefaults): object => 
     ...(s.hostNetwork ? { hostNetwork: true, dnsPolicy: 'ClusterFirstWithHostNet' } : {}),
     ...(spread.length === 0 ? {} : { topologySpreadConstraints: spread }),
     ...(affinity === undefined ? {} : { affinity }),
-    ...(Object.keys(s.pod.nodeSelector).length === 0 ? {} : { nodeSelector: s.pod.nodeSelector }),
-    ...(s.pod.tolerations.length === 0 ? {} : { tolerations: s.pod.tolerations }),
     ...(s.pod.priorityClassName === undefined ? {} : { priorityClassName: s.pod.priorityClassName }),
     ...(s.pod.runtimeClassName === undefined ? {} : { runtimeClassName: s.pod.runtimeClassName }),
   }

@@ -63,12 +63,12 @@ const objectDecisionsFromTestCase = (c: Case): OwnedObjectDecisions => {
     clusterID: c.options.get('id') ?? null,
     statefulSetReplicas: Number(c.options.get('replicas') ?? replicasWhenNotHibernated),
     replicasWhenNotHibernated,
-    serviceTargetPodOrdinals: (c.options.get('targets') ?? '')
+    serviceTargets: (c.options.get('targets') ?? '')
       .split(',')
       .filter((t) => t !== '')
       .map(Number),
     hasMulticastSidecar: c.input.includes('"multicast"'),
-    clientTlsMode: withSpecDefaults(specFromTestCase(c), '').tls.mode,
+    clientTlsMode: withSpecDefaults(specFromTestCase(c)).tls.mode,
     mayStartPods: c.options.get('start') !== 'no',
   }
 }
@@ -133,7 +133,7 @@ test('each spec in testdata/objects.txt produces its expected Kubernetes objects
       } satisfies TrackerBackup
       const generated = [
         buildBackupVolumeClaim(backup),
-        buildBackupJobOrCronJob(backup, fakeTrackerCluster({}), withSpecDefaults(given, '0.4.0'), 3),
+        buildBackupJobOrCronJob(backup, withSpecDefaults(given, '0.4.0'), 3),
       ]
       return generated
         .flatMap((o) =>
@@ -156,7 +156,7 @@ test('the pod template depends on tracker options such as keepalive, but not on 
       clusterID: 'c',
       statefulSetReplicas: 3,
       replicasWhenNotHibernated: 3,
-      serviceTargetPodOrdinals: [],
+      serviceTargets: [],
       hasMulticastSidecar: false,
       clientTlsMode: 'off',
       mayStartPods: true,
@@ -191,7 +191,7 @@ test('an existing volume claim template is never changed', () => {
     clusterID: 'c',
     statefulSetReplicas: 3,
     replicasWhenNotHibernated: 3,
-    serviceTargetPodOrdinals: [],
+    serviceTargets: [],
     hasMulticastSidecar: false,
     clientTlsMode: 'off',
     mayStartPods: true,
@@ -220,11 +220,11 @@ test('an existing volume claim template is never changed', () => {
 test('network keys round-trip through a Secret and do not affect its hash annotation', () => {
   const keys = {
     keysActiveFirst: ['a'.repeat(64), 'b'.repeat(64)],
-    rotateKeyAnnotationValue: 'r1',
+    rotationId: 'r1',
     phase: 'Adding',
   } as const
   const objects = (
-    k: typeof keys | { keysActiveFirst: string[]; rotateKeyAnnotationValue: string; phase: 'Adding' },
+    k: typeof keys | { keysActiveFirst: string[]; rotationId: string; phase: 'Adding' },
   ): KubeObject =>
     buildDesiredObjects(
       fakeTrackerCluster({}),
@@ -234,7 +234,7 @@ test('network keys round-trip through a Secret and do not affect its hash annota
         clusterID: null,
         statefulSetReplicas: 1,
         replicasWhenNotHibernated: 1,
-        serviceTargetPodOrdinals: [],
+        serviceTargets: [],
         hasMulticastSidecar: false,
         clientTlsMode: 'off',
         mayStartPods: true,

@@ -17,13 +17,13 @@ export type StoredNetworkKeys = {
   /**
    * Value of the skep.dev/rotate-key annotation that produced these keys, or '' if they were never rotated.
    */
-  readonly rotateKeyAnnotationValue: string
+  readonly rotationId: string
   readonly phase: ObservedNetworkKey['phase']
 }
 
 export const buildNetworkKeySecret = (
   resource: TrackerCluster,
-  { keysActiveFirst, rotateKeyAnnotationValue, phase }: StoredNetworkKeys,
+  { keysActiveFirst, rotationId, phase }: StoredNetworkKeys,
 ): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Secret',
@@ -31,9 +31,9 @@ export const buildNetworkKeySecret = (
     resource,
     networkKeySecretName(resource.metadata.name),
     'replica',
-    rotateKeyAnnotationValue === ''
+    rotationId === ''
       ? {}
-      : { [LAST_KEY_ROTATION_ANNOTATION]: rotateKeyAnnotationValue, [KEY_ROTATION_PHASE_ANNOTATION]: phase },
+      : { [LAST_KEY_ROTATION_ANNOTATION]: rotationId, [KEY_ROTATION_PHASE_ANNOTATION]: phase },
   ),
   type: 'Opaque',
   data: { [NETWORK_KEY_SECRET_ENTRY]: btoa(keysActiveFirst.map((line) => `${line}\n`).join('')) },
@@ -51,7 +51,7 @@ export const readNetworkKeys = (secret: KubeObject, entry: string): StoredNetwor
   const phase = annotations[KEY_ROTATION_PHASE_ANNOTATION] ?? 'Done'
   return {
     keysActiveFirst: decodeNetworkKeyLines(secret, entry),
-    rotateKeyAnnotationValue: annotations[LAST_KEY_ROTATION_ANNOTATION] ?? '',
+    rotationId: annotations[LAST_KEY_ROTATION_ANNOTATION] ?? '',
     phase: (KEY_ROTATION_PHASES.includes(phase) ? phase : 'Done') as ObservedNetworkKey['phase'],
   }
 }

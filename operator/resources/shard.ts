@@ -25,7 +25,7 @@ const INHERITED_ANNOTATIONS: readonly string[] = [
 
 /** Returns the spec of the other shards: that of shard 0, with its Secrets and without its own addresses. */
 export const shardSpecOf = ({ metadata, spec }: TrackerCluster): TrackerClusterSpec => {
-  const s = withSpecDefaults(spec, '')
+  const s = withSpecDefaults(spec)
   const { shards: _shards, restoreFrom: _restoreFrom, ...inherited } = spec
   const secretName = requiredCertificate(metadata.name, s)?.secretName
   return {

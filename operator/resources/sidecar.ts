@@ -7,7 +7,7 @@ import type { SpecWithDefaults } from '../api/defaults.ts'
 import { CONTROL_API_PORT, SIDECAR_HEALTH_PORT, SIDECAR_TO_REPLICA_UDP_PORT } from '../api/names.ts'
 import { multicastGroupPort } from '../api/units.ts'
 import { NETWORK_KEY_MOUNT_PATH } from './config.ts'
-import { containerSecurityContextOf, imageReferenceOf } from './pod.ts'
+import { containerSecurityContextOf, imageReferenceOf, NETWORK_KEY_MOUNT } from './pod.ts'
 
 export const SIDECAR_CONTAINER_NAME = 'multicast'
 
@@ -72,9 +72,6 @@ export const buildMulticastSidecar = (s: SpecWithDefaults): object => {
     // another node before the sidecar leaves the multicast group.
     lifecycle: { preStop: { sleep: { seconds: s.pod.drainSeconds + 1 } } },
     terminationMessagePolicy: 'FallbackToLogsOnError',
-    volumeMounts: [
-      { name: 'key', mountPath: NETWORK_KEY_MOUNT_PATH, readOnly: true },
-      { name: 'tmp', mountPath: '/tmp' },
-    ],
+    volumeMounts: [NETWORK_KEY_MOUNT, { name: 'tmp', mountPath: '/tmp' }],
   }
 }

@@ -19,7 +19,7 @@ import { buildPodTemplate } from './pod.ts'
 import { buildMulticastSidecar } from './sidecar.ts'
 
 /** Size and storage class of an existing StatefulSet's volume claim template, which is immutable. */
-export type VolumeSizeAndClass = { readonly size: string; readonly className?: string }
+export type VolumeSizeAndClass = { readonly size: string; readonly className?: string | undefined }
 
 export const buildStatefulSet = (
   resource: TrackerCluster,

@@ -139,7 +139,7 @@ export class ApiServer {
     kind: WatchedKind,
     namespace: string,
     name: string,
-    options: { uid?: string; force?: boolean },
+    options: { uid?: string | undefined; force?: boolean },
   ): void {
     const existing = this.get(kind, namespace, name)
     if (existing === null) return

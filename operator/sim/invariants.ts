@@ -156,7 +156,11 @@ export class InvariantChecker {
       this.reportViolation(`the StatefulSet shrinks to ${after} while ${gone.name} (${gone.id}) is a member`)
   }
 
-  checkBeforeDelete(kind: string, name: string, options: { uid?: string; force?: boolean }): void {
+  checkBeforeDelete(
+    kind: string,
+    name: string,
+    options: { uid?: string | undefined; force?: boolean },
+  ): void {
     this.countOperatorAction(`delete ${kind}`)
     if (kind === 'PersistentVolumeClaim') this.checkOnlyVoterKeepsVolume(name, options.uid)
     if (this.isDeletingOrRecovering) return

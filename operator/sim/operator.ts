@@ -72,7 +72,7 @@ export class SimulatedOperator {
       }),
       defaultImageRepository: 'registry.example/skep',
       operatorVersion: '1.2.0',
-      statesByClusterKey: new Map(),
+      clusterStates: new Map(),
     }
     this.workQueue.add(CLUSTER_QUEUE_KEY, s.nowMs())
   }

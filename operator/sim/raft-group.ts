@@ -423,8 +423,6 @@ export class RaftGroup {
     const disk = this.diskOf(p)
     const joined = disk !== null
     const isLeader = joined && disk.memberID === this.leaderId
-    const led =
-      this.leaderId !== null && this.liveProcessOfMember(this.leaderId, nowMs) !== null && p.isReachable
     const removed = joined && this.removedMemberIds.has(disk.memberID)
     const isReady = this.isProcessReady(p, nowMs)
     return {
@@ -438,12 +436,10 @@ export class RaftGroup {
       clusterID: disk?.clusterID ?? '',
       memberID: disk?.memberID ?? '0',
       isLeader,
-      leaderID: led ? this.leaderId! : '0',
       term: disk?.term ?? 0,
       commitIndex: Math.min(this.lastAcknowledgedIndex, disk?.lastLogIndex ?? 0),
       lastLogIndex: disk?.lastLogIndex ?? 0,
       isMembershipChanging: isLeader && this.pendingMembershipChange !== null,
-      membershipPendingReason: '',
       removalReason: removed ? 'removed' : '',
       members:
         joined && !removed ? this.members.map((m) => this.reportedStateOfMember(m, isLeader, nowMs)) : [],
@@ -464,7 +460,7 @@ export class RaftGroup {
       id: m.id,
       name: m.name,
       isVoter: m.isVoter,
-      lagInLogEntries:
+      lagEntries:
         isLeader && this.liveProcessOfMember(m.id, nowMs) !== null
           ? Math.max(0, this.lastLogIndex - this.matchIndexOf(m.id, nowMs))
           : null,

@@ -274,7 +274,7 @@ test('a failed fetch is a condition and an event, and leaves nothing in view', a
   for (const [name, [, source]] of Object.entries(cases)) cluster.putTorrent(name, { source })
   for (const [name, [reason]] of Object.entries(cases)) {
     await waitForReason(name, reason)
-    const events = cluster.events.filter(({ regardingObject }) => regardingObject.metadata.name === name)
+    const events = cluster.events.filter(({ regarding }) => regarding.metadata.name === name)
     assert.ok(
       events.some((event) => event.reason === reason && event.type === 'Warning'),
       name,

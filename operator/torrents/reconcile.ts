@@ -140,17 +140,17 @@ async function reconcileTorrent(
   const needsSource = plan.commands.some((command) => command.kind === 'set' && command.needsSource)
   const source = needsSource ? await loadSource(api, torrent) : undefined
   if (source !== undefined && 'reason' in source) plan = planTorrent({ ...view, blocker: source })
-  const regardingObject = torrent as unknown as KubeObject
+  const regarding = torrent as unknown as KubeObject
   const status = { ...plan.status, ...('agents' in group && { agentsNamespace: group.namespace }) }
   // If the cached Torrent is outdated, this write fails, so no second agent is told to fetch.
-  await writeStatusIfChanged(context, regardingObject, status)
+  await writeStatusIfChanged(context, regarding, status)
   await sendCommands(
     torrent,
     agents,
     plan.commands,
     source !== undefined && 'kind' in source ? source : undefined,
   )
-  for (const event of plan.events) await api.recordEvent({ regardingObject, ...event })
+  for (const event of plan.events) await api.recordEvent({ regarding, ...event })
   return plan.isBusy
 }
 

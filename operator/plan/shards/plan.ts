@@ -56,7 +56,7 @@ export const planShardLifecycle = (v: PlannerView): PlannerDecision | null => {
   if (metadata.deletionTimestamp !== undefined) return null
   const { paused, hibernated } = v.spec
   for (const { id, cluster } of shards) {
-    const s = withSpecDefaults(cluster.spec, '')
+    const s = withSpecDefaults(cluster.spec)
     if (cluster.metadata.deletionTimestamp !== undefined) continue
     if (s.paused !== paused || s.hibernated !== hibernated)
       return applyDecision(

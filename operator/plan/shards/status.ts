@@ -1,10 +1,9 @@
 // Reports the other shards in the status of shard 0.
 
 import { shardNumberOf } from '../../api/labels.ts'
-import type { Condition, TrackerClusterStatus } from '../../api/types.ts'
+import type { ConditionState, TrackerClusterStatus } from '../../api/types.ts'
 import { listedShardOf, type PlannerView } from './plan.ts'
 
-type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 type ShardStatus = NonNullable<TrackerClusterStatus['shards']>[number]
 
 /** Returns shard 0's `own` condition, unless only another shard has this problem. */

@@ -1,12 +1,13 @@
 // Observes the other shards of a TrackerCluster (docs/kubernetes/sharding.md): their resources and the
 // routing table.
 
-import type { ControlApiAddress, KubernetesApi, ReplicaControlApi } from '../../api/clients.ts'
-import { SHARD_OF_LABEL, SHARD_REMOVED_LABEL, shardNumberOf } from '../../api/labels.ts'
-import type { ObservedReplicaStatus, ObservedShard, ObservedSharding } from '../../api/observed.ts'
-import type { TrackerCluster } from '../../api/types.ts'
-import { firstDriftedFieldPath } from '../../resources/drift.ts'
-import { buildShardCluster, shardSpecOf } from '../../resources/shard.ts'
+import type { ControlApiAddress, KubernetesApi } from '../api/clients.ts'
+import { SHARD_OF_LABEL, SHARD_REMOVED_LABEL, shardNumberOf } from '../api/labels.ts'
+import type { ObservedReplicaStatus, ObservedShard, ObservedSharding } from '../api/observed.ts'
+import type { TrackerCluster } from '../api/types.ts'
+import { firstDriftedFieldPath } from '../resources/drift.ts'
+import { buildShardCluster, shardSpecOf } from '../resources/shard.ts'
+import { clusterState, type ReconcileContext } from './context.ts'
 
 /** Returns the TrackerClusters of the other shards, in order. */
 export const observeShardClusters = (api: KubernetesApi, root: TrackerCluster): ObservedShard[] =>
@@ -32,16 +33,9 @@ export const withDrainingShards = (
   return count > (root.spec.shards ?? 1) ? { ...root, spec: { ...root.spec, shards: count } } : root
 }
 
-type ShardObservers = {
-  readonly api: KubernetesApi
-  readonly replicaControl: ReplicaControlApi
-  /** Returns the IDs of the network keys that each replica of a shard last reported. */
-  keyIdsOf(shard: TrackerCluster): (readonly string[] | undefined)[]
-}
-
 /** Returns nothing for a cluster that has one shard and needs no more, or that is not shard 0. */
 export const observeSharding = async (
-  { api, replicaControl, keyIdsOf }: ShardObservers,
+  context: ReconcileContext,
   root: TrackerCluster,
   shards: readonly ObservedShard[],
   members: readonly ObservedReplicaStatus[],
@@ -52,18 +46,20 @@ export const observeSharding = async (
   const isSharded = desiredCount > 1 || shards.length > 0 || (leader?.report?.shard?.shardCount ?? 1) > 1
   if (!isSharded || shardNumberOf(root) !== 0) return {}
   const replicaKeyIds = shards.flatMap(({ cluster }) => {
-    const reports = keyIdsOf(cluster)
+    const reports = [...clusterState(context, cluster).lastReports.values()]
     const length = Math.max(reports.length, cluster.status?.desiredReplicas ?? 1)
-    return Array.from({ length }, (_, i) => reports[i] ?? [])
+    return Array.from({ length }, (_, i) => reports[i]?.statusReport?.networkKeyIds ?? [])
   })
   const labels = { [SHARD_OF_LABEL]: root.metadata.name, [SHARD_REMOVED_LABEL]: 'true' }
-  const stoppedShardIds = api.listCached('TrackerCluster', root.metadata.namespace, labels).map(shardNumberOf)
+  const stoppedShardIds = context.api
+    .listCached('TrackerCluster', root.metadata.namespace, labels)
+    .map(shardNumberOf)
   const known = { desiredCount, shards, stoppedShardIds, replicaKeyIds }
   const at =
     pods.map((pod) => pod.controlApiAddress).find((address) => address?.podName === leader?.podName) ?? null
   try {
     if (at === null) throw new Error('shard 0 has no leader')
-    return { sharding: { ...known, list: await replicaControl.listShards(at), listError: '' } }
+    return { sharding: { ...known, list: await context.replicaControl.listShards(at), listError: '' } }
   } catch (error) {
     return { sharding: { ...known, list: null, listError: (error as Error).message } }
   }

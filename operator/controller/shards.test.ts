@@ -3,12 +3,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ReplicaControlApi } from '../../api/clients.ts'
-import type { ListedShard } from '../../api/observed.ts'
-import type { TrackerCluster } from '../../api/types.ts'
-import { observedClusterFromCase, parseCaseLinesByKeyword } from '../../plan/case-format.case.ts'
-import { createDemoCluster, createTestContext, type TestContext } from '../context.case.ts'
-import { reconcileCluster } from '../reconcile.ts'
+import type { ReplicaControlApi } from '../api/clients.ts'
+import type { ListedShard } from '../api/observed.ts'
+import type { TrackerCluster } from '../api/types.ts'
+import { observedClusterFromCase, parseCaseLinesByKeyword } from '../plan/case-format.case.ts'
+import { createDemoCluster, createTestContext, type TestContext } from './context.case.ts'
+import { reconcileCluster } from './reconcile.ts'
 
 const clusterIdOf = (shard: number): string => String(shard + 1).repeat(32)
 
