@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { newEventLoopStats, runEventLoop } from './event-loop.ts'
+import { runEventLoop } from './event-loop.ts'
 import { DEFAULT_LOG_OPTIONS, makeEntries } from './log/log.case.ts'
 import { LogWriteFailed } from './log/log.ts'
 import { memoryDisk } from './log/memory.ts'
@@ -49,7 +49,7 @@ test('after a failed write outside the loop, the log recovers before the next Re
       onWriteError: () => {},
       shouldExit: () => turns >= 3,
     },
-    newEventLoopStats(),
+    { totalSyncMs: 0 },
   )
   assert.deepEqual(calls.slice(0, 4), ['stalled', 'recovered', 'iteration with a log that works', 'written'])
   assert.equal(log.lastIndex, 5)

@@ -2,9 +2,7 @@
 // after write failures. It makes no Raft decisions, so the simulator can drive the same member in virtual
 // time.
 
-import { newDurationHistogram, observeDuration } from './histogram.ts'
-import type { LogStore } from './log/log.ts'
-import { LogWriteFailed } from './log/log.ts'
+import { type LogStore, LogWriteFailed } from './log/log.ts'
 import type { Member } from './member.ts'
 import { ITERATION_AWAITS_WRITE, ITERATION_DID_WORK } from './ready-loop/replica.ts'
 
@@ -39,10 +37,7 @@ export type EventLoopOptions = {
   shouldExit(): boolean
 }
 
-export type EventLoopStats = {
-  readonly syncMs: ReturnType<typeof newDurationHistogram>
-  failedWrites: number
-}
+export type EventLoopStats = { totalSyncMs: number }
 
 /**
  * Runs the loop until `shouldExit` returns true, updating the statistics in `loopStats`. Throws any error
@@ -53,7 +48,7 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
   while (!s.shouldExit()) {
     // A write outside the loop (snapshot, compaction) has failed. The log accepts nothing until it recovers,
     // so do not take new entries from the Raft core, because they could not be persisted.
-    if (s.log.writeFailure !== null && !(await recoverLog(s, loopStats))) return
+    if (s.log.writeFailure !== null && !(await recoverLog(s))) return
     const now = s.now()
     s.beforeIteration(now)
     const didWork = member.runOnce(now)
@@ -77,25 +72,24 @@ const awaitDiskWriteOrRecoverLog = async (
 ): Promise<boolean> => {
   try {
     await s.member.pendingLogWrite
-    observeDuration(loopStats.syncMs, s.now() - startMs)
+    loopStats.totalSyncMs += s.now() - startMs
     return true
   } catch (error) {
     if (!(error instanceof LogWriteFailed)) throw error
   }
-  return recoverLog(s, loopStats)
+  return recoverLog(s)
 }
 
 /**
  * Blocks the loop until the log has recovered, because Raft entries and votes must be on disk before they are
  * acknowledged. Returns false if the loop was stopped first.
  */
-const recoverLog = async (s: EventLoopOptions, loopStats: EventLoopStats): Promise<boolean> => {
+const recoverLog = async (s: EventLoopOptions): Promise<boolean> => {
   for (
     let wait = INITIAL_LOG_RECOVERY_DELAY_MS;
     s.log.writeFailure !== null;
     wait = Math.min(2 * wait, MAX_LOG_RECOVERY_DELAY_MS)
   ) {
-    loopStats.failedWrites++
     s.onWriteError(s.log.writeFailure)
     for (const untilMs = s.now() + wait; s.now() < untilMs && !s.shouldExit(); ) {
       s.member.onDiskWriteFailing(s.now())
@@ -112,5 +106,3 @@ const recoverLog = async (s: EventLoopOptions, loopStats: EventLoopStats): Promi
   s.onWriteError(null)
   return true
 }
-
-export const newEventLoopStats = (): EventLoopStats => ({ syncMs: newDurationHistogram(), failedWrites: 0 })

@@ -51,29 +51,12 @@ export type MemberHooks = {
   readonly onConfigurationChange: (confState: ConfState, entry: Entry | null) => void
 }
 
-export type MemberComponents<T> = {
-  readonly linger: Linger
-  readonly leaseTracker: ReadLeaseTracker
-  readonly diskHealth: DiskHealth
-  readonly outgoingMessages: OutgoingMessages
-  readonly forwarder: BatchForwarder<T>
-  readonly batcher: LeaderBatcher<T>
-  readonly replica: Replica
-  readonly candidacy: Candidacy
-  readonly leadershipTransfers: LeadershipTransfers
-  readonly diskFailureHandler: DiskFailureHandler<T>
-}
-
 /** Returns all voters, including the outgoing ones of a joint configuration. */
 export const votersOf = ({ voters, votersOutgoing }: ConfState): number[] => [
   ...new Set([...voters, ...votersOutgoing]),
 ]
 
-export function createMemberComponents<T>(
-  options: MemberOptions<T>,
-  nowMs: number,
-  hooks: MemberHooks,
-): MemberComponents<T> {
+export function createMemberComponents<T>(options: MemberOptions<T>, nowMs: number, hooks: MemberHooks) {
   const { id: memberId, feed, transport, group, keepaliveMs } = options
   const { events, isMemberVersionTooOld } = hooks
   const leaderPriorityOf = options.leaderPriorityOf ?? ((member: number) => member)
@@ -162,7 +145,7 @@ function createBatchingComponents<T>(
   hooks: MemberHooks,
   linger: Linger,
   replica: () => Replica,
-): Pick<MemberComponents<T>, 'forwarder' | 'batcher'> {
+) {
   const { id: memberId, incarnation, feed, transport, group, keepaliveMs } = options
   const sendBatch = (to: number, number: number, section: Uint8Array): boolean =>
     transport.sendBatch(group, to, incarnation, number, section)

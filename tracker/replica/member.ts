@@ -67,7 +67,6 @@ export class Member<T> {
   isRemovedFromCluster = false
   private readonly isMemberVersionTooOld = (id: number): boolean =>
     this.peers.isMemberVersionTooOld(id, this.options.clusterVersion?.() ?? 0)
-  invalidRaftMessageCount = 0
   /** The reason why the cluster rejects this process as a stale or duplicate copy of the member, or ''. */
   private duplicateOrStaleReason = ''
 
@@ -109,10 +108,6 @@ export class Member<T> {
   /** IDs of all other members, including learners. */
   get otherMemberIds(): number[] {
     return [...this.memberIds].filter((id) => id !== this.options.id)
-  }
-
-  get campaignCount(): number {
-    return this.candidacy.campaignCount
   }
 
   /**
@@ -240,8 +235,7 @@ export class Member<T> {
     if (frame.kind === BATCH_FRAME) {
       const batch = decodeBatch(frame.body)
       // Ignore batches from removed members. A late one would recreate the member's state in every table.
-      if (batch === null || !this.memberIds.has(from)) this.batcher.invalidBatchCount++
-      else if (!this.wasDelayedInTransit(frame))
+      if (batch !== null && this.memberIds.has(from) && !this.wasDelayedInTransit(frame))
         this.batcher.receiveBatch(frame.term, from, batch.incarnation, batch.number, batch.encodedBatch)
     } else if (frame.kind === BATCH_VERDICT_FRAME) {
       const n = decodeBatchVerdict(frame.body)
@@ -280,8 +274,7 @@ export class Member<T> {
       this.stopAsDuplicateOrStale(staleCopyErrorFromHeartbeat(frame.body, this.raftStatus))
     if (this.duplicateOrStaleReason !== '') return false
     if (type === MSG_APP && frame.body.length >= MAX_EMPTY_APPEND_BYTES) this.hasJustReceivedEntries = true
-    const stepped = this.replica.step(frame.body, nowMs)
-    if (!stepped.ok && stepped.code !== 'step-peer-not-found') this.invalidRaftMessageCount++
+    this.replica.step(frame.body, nowMs)
     if (
       this.diskFailureHandler.isDiskFailing &&
       type === MSG_HEARTBEAT &&
@@ -454,9 +447,8 @@ export class Member<T> {
     this.nowMs = nowMs
     const term = messageInfo(message)?.term ?? 0
     const { replica } = this
-    const stepped =
-      record === null ? replica.step(message, nowMs) : replica.stepSnapshot(message, record, nowMs)
-    if (!stepped.ok) this.invalidRaftMessageCount++
+    if (record === null) replica.step(message, nowMs)
+    else replica.stepSnapshot(message, record, nowMs)
     this.refreshStatus()
     if (term === this.raftStatus.term) this.candidacy.electionTimer.resetTimer(nowMs)
   }

@@ -93,14 +93,19 @@ async function startControlApi(t: TestContext) {
     },
     status: async () => ({ members: [{ id: 7, name: 'r1', isLocalReplica: false }] }) as never,
   }
-  const streamBackup = async () => ({ totalBytes: 6, chunks: chunksOf('abc', 'def') })
+  const startBackup = async () => ({ totalBytes: 6, chunks: chunksOf('abc', 'def') })
   const topTalkers = () => ({ networks: [], torrents: [], named: [] })
   const shards = createShardOperations(
     stateEditor.accounting.store,
     new ShardChannels(() => {}),
     async () => ({}),
   )
-  const member = { ...shards, topTalkers, members, stateEditor, takeSnapshot: async () => 42, streamBackup }
+  const member = {
+    ...shards,
+    topTalkers,
+    stateEditor,
+    replica: { ...members, takeSnapshot: async () => 42, startBackup },
+  }
   const registerRoutes = clusterServiceRoutes({
     status: async () => ({ name: 'r0', state: State.SERVING, raft: { term: 3n } }),
     memberOperations: () => (recorded.isMember ? member : null),

@@ -12,6 +12,7 @@ import {
   type StatusResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { OverridableConfig } from '../../config/overrides.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { ShardAccounting } from '../../shard/api/accounting.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
 import { ALLOW_LIST, DENY_LIST, type AccessOperation as Operation } from '../../swarm/table/access.ts'
@@ -32,17 +33,11 @@ export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
 /** Operations available once the replica is a member of a cluster. */
 export type JoinedReplicaOperations = {
   readonly stateEditor: ClusterStateEditor
-  readonly members: MembershipOperations
+  readonly replica: MembershipOperations & Pick<ReplicaHandle, 'takeSnapshot' | 'startBackup'>
   readonly shardAdmin: ShardAdmin
   readonly shardAccounting: ShardAccounting
   /** Returns the client networks and torrents that currently have the most requests. */
   topTalkers(): TopTalkersReport
-  /** Takes a snapshot. Resolves with its index once it is on disk. */
-  takeSnapshot(): Promise<number>
-  /** Streams a backup of the current state in the portable file format. */
-  streamBackup(
-    includeCredentials: boolean,
-  ): Promise<{ readonly totalBytes: number; readonly chunks: AsyncIterable<Uint8Array> }>
 }
 
 /** Operations available on any replica. */
@@ -145,12 +140,12 @@ export const clusterServiceRoutes =
         () => requireMember().shardAccounting,
       ),
       ...shardHandlers(() => requireMember().shardAdmin),
-      ...membershipHandlers(() => requireMember().members),
+      ...membershipHandlers(() => requireMember().replica),
       ...credentialHandlers(
         () => requireMember().stateEditor.credentials,
         (found) => requireMember().shardAccounting.withTotals(found),
       ),
-      snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().takeSnapshot()) }),
+      snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().replica.takeSnapshot()) }),
       saveSnapshot: ({ includeCredentials }, { values }) =>
         backupMessages(requireMember(), includeCredentials, values.get(CALLER_CONTEXT_KEY).caller),
       async restoreSwarms(requests) {
@@ -176,7 +171,7 @@ async function* backupMessages(
       `a backup with credentials requires the admin role, but token "${name}" has the ${role} role`,
       Code.PermissionDenied,
     )
-  const { totalBytes, chunks } = await member.streamBackup(includeCredentials)
+  const { totalBytes, chunks } = await member.replica.startBackup(includeCredentials)
   for await (const chunk of chunks)
     yield { chunk: chunk as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
 }

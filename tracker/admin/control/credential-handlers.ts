@@ -15,23 +15,6 @@ import type { Role } from '../auth/roles.ts'
 import { type CredentialManager, notFoundFailure } from './credentials.ts'
 import { assertChangeSucceeded } from './errors.ts'
 
-type CredentialHandlers = Pick<
-  ServiceImpl<typeof Cluster>,
-  | 'listPasskeys'
-  | 'getPasskey'
-  | 'stagePasskeys'
-  | 'importPasskeys'
-  | 'addPasskey'
-  | 'revokePasskey'
-  | 'rotatePasskeyKey'
-  | 'listKeys'
-  | 'addKey'
-  | 'revokeKey'
-  | 'listTokens'
-  | 'addToken'
-  | 'revokeToken'
->
-
 /** Adds the usage on the other shards to credentials. */
 type WithTotals = (credentials: readonly Credential[]) => Promise<readonly Credential[]>
 
@@ -48,7 +31,7 @@ export const PROTO_ROLE_BY_NAME: { readonly [R in Role]: TokenRole } = {
 export function credentialHandlers(
   cluster: () => CredentialManager,
   withTotals: WithTotals,
-): CredentialHandlers {
+): Partial<ServiceImpl<typeof Cluster>> {
   const revoke = async (kind: 'passkey' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
     assertChangeSucceeded(await cluster().revoke(kind, name))
     return {}

@@ -68,9 +68,7 @@ export async function startControlApiFixture(
     ...createShardOperations(store, new ShardChannels(() => {}), async () => status),
     topTalkers,
     stateEditor,
-    members: null as never,
-    takeSnapshot: async () => 1,
-    streamBackup: null as never,
+    replica: { takeSnapshot: async () => 1 } as never,
   }
   const replica = {
     status: async () => status,

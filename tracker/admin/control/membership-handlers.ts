@@ -14,11 +14,6 @@ export type MembershipOperations = Pick<
   'changeMembership' | 'clusterEventsAfter' | 'injectNetworkFault' | 'injectLocalFault' | 'status'
 >
 
-type MembershipHandlers = Pick<
-  ServiceImpl<typeof Cluster>,
-  'promoteMembers' | 'demoteMembers' | 'removeMember' | 'transferLeadership' | 'events' | 'injectFault'
->
-
 /** Interval at which an Events stream polls the replica's event log for new events. */
 const EVENT_LOG_POLL_INTERVAL_MS = 200
 /** Maximum duration of an injected fault, so that it ends even if the client is gone. */
@@ -33,7 +28,9 @@ const LINK_CUT_DIRECTIONS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'bot
  * Returns the control API handlers for membership, the event log and fault injection. `replica` throws the
  * client-facing error if the replica is not a member yet.
  */
-export function membershipHandlers(replica: () => MembershipOperations): MembershipHandlers {
+export function membershipHandlers(
+  replica: () => MembershipOperations,
+): Partial<ServiceImpl<typeof Cluster>> {
   const submit = async (
     request: Parameters<MembershipOperations['changeMembership']>[0],
   ): Promise<{ message: string }> => {

@@ -51,10 +51,6 @@ export class BatchForwarder<T> {
   private lastSentAtMs = Number.NEGATIVE_INFINITY
   /** Earliest time of the next send, after the connection was full or down. */
   private sendRetryAtMs = Number.NEGATIVE_INFINITY
-  /** Number of batches sent to the leader, not counting retransmissions. */
-  forwardedBatchCount = 0
-  resentBatchCount = 0
-  rejectedBatchCount = 0
 
   constructor(options: BatchForwarderOptions<T>) {
     this.options = options
@@ -123,7 +119,6 @@ export class BatchForwarder<T> {
       for (const b of this.unresolvedBatches(nowMs))
         if (this.lastSentBatchNumber === null || isLaterBatchNumber(b.number, this.lastSentBatchNumber)) {
           if (!this.sendBatch(b.number, b.encodedBatch, nowMs)) return
-          this.resentBatchCount++
         }
     if (
       piggyback
@@ -136,7 +131,6 @@ export class BatchForwarder<T> {
     if (this.options.feed.nextDueMs(nowMs, piggyback ? 0 : this.options.linger.lingerMs) > nowMs) return
     const batch = this.createBatch(nowMs)
     if (batch === null) return
-    this.forwardedBatchCount++
     this.sendBatch(batch.number, batch.encodedBatch, nowMs)
   }
 
@@ -195,10 +189,8 @@ export class BatchForwarder<T> {
 
   /** Rejects the batches from `number` on. Called directly when this member is the leader. */
   rejectBatchesFrom(epoch: number, number: number): void {
-    for (const { content } of this.inFlightBatches.takeRejectedBatches(epoch, number)) {
-      this.rejectedBatchCount++
+    for (const { content } of this.inFlightBatches.takeRejectedBatches(epoch, number))
       this.options.feed.reportOutcome(content.content, 'refused')
-    }
     if (this.lastSentBatchNumber !== null && !isLaterBatchNumber(number, this.lastSentBatchNumber))
       this.lastSentBatchNumber = (number - 1) | 0
     this.options.feed.notifyFrontEndsOfOutcomes()

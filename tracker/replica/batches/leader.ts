@@ -72,10 +72,6 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   private lacksWritableMajority = false
   /** Number of batches that this leader has proposed for other members. */
   proposedRemoteBatchCount = 0
-  rejectedBatchCount = 0
-  outOfOrderBatchCount = 0
-  /** Number of received batches that were malformed or came from a non-member. */
-  invalidBatchCount = 0
 
   constructor(options: LeaderBatcherOptions<T>) {
     this.options = options
@@ -191,10 +187,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     if (term !== this.options.term()) return
     const number = unpackBatchNumber(wire)
     const rejectionEpoch = unpackRejectionEpoch(wire)
-    if (!this.options.feed.isValidEncodedBatch(section, member, incarnation, number)) {
-      this.invalidBatchCount++
-      return
-    }
+    if (!this.options.feed.isValidEncodedBatch(section, member, incarnation, number)) return
     const bytes = Uint8Array.from(section)
     const received: MemberBatch = { member, incarnation, number, rejectionEpoch, bytes }
     if (this.isLeading) this.handleBatch(term, received)
@@ -211,7 +204,6 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   private handleBatch(term: number, section: MemberBatch): void {
     const { member, incarnation, number, rejectionEpoch } = section
     const verdict = this.expectedBatches.classifyBatch(term, member, incarnation, number, rejectionEpoch)
-    if (verdict === 'early') this.outOfOrderBatchCount++
     if (verdict === 'refused') this.resendBatchRejection(member, incarnation, rejectionEpoch)
     if (verdict !== 'accept') return
     if (this.lacksWritableMajority) this.rejectBatch(member, incarnation, number, rejectionEpoch)
@@ -253,7 +245,6 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   }
 
   private rejectBatch(member: number, incarnation: number, number: number, epoch: number): void {
-    this.rejectedBatchCount++
     this.expectedBatches.recordRejected(member, incarnation, number, epoch)
     if (member === this.options.memberId) this.options.forwarder.rejectBatchesFrom(epoch, number)
     else this.options.sendRejection(member, incarnation, packEpochAndNumber(epoch, number))

@@ -26,7 +26,6 @@ export class Candidacy {
    */
   private readonly noVotingUntilMs: number
   private lastKnownLeaderId = 0
-  campaignCount = 0
   /**
    * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
    */
@@ -75,7 +74,6 @@ export class Candidacy {
   /** Records a campaign. Returns true if it is the first since the last message from a leader. */
   recordCampaign(nowMs: number): boolean {
     this.electionTimer.recordCampaign(nowMs)
-    this.campaignCount++
     return this.electionTimer.isFirstCampaignAttempt
   }
 }

@@ -10,18 +10,18 @@
 //
 // A panic in the core is thrown from `runOnce` before anything of that Ready is written or sent.
 
-import type {
-  ConfChange,
-  ConfState,
-  Core,
-  Entry,
-  HardState,
-  Progress,
-  Ready,
-  Result,
-  Status,
+import {
+  type ConfChange,
+  type ConfState,
+  type Core,
+  ENTRY_NORMAL,
+  type Entry,
+  type HardState,
+  type Progress,
+  type Ready,
+  type Result,
+  type Status,
 } from '@skep/raft'
-import { ENTRY_NORMAL } from '@skep/raft'
 import { PendingProposals, type ProposalOutcome } from '../batches/proposals.ts'
 import type { EntrySource } from '../batches/source.ts'
 import { newestEntries } from '../log/initialize.ts'
@@ -93,8 +93,6 @@ export class Replica {
   pendingLogWrite: Promise<void> = Promise.resolve()
   processedReadyCount = 0
   logWriteCount = 0
-  appliedEntryCount = 0
-  droppedProposalCount = 0
 
   /** The log must be open and the state machine restored with `restoreSnapshot`. */
   constructor(options: ReplicaOptions, nowMs: number) {
@@ -248,7 +246,6 @@ export class Replica {
     if (data === null) return
     const { ok } = this.options.core.propose(this.raftNodeHandle, data)
     if (ok) this.proposals.recordAccepted(this.status.term, false, null)
-    else this.droppedProposalCount++
     this.options.entrySource.onProposed(ok)
   }
 
@@ -304,7 +301,6 @@ export class Replica {
       this.appliedTerm = e.term
       this.proposals.resolveUpToAppliedEntry(e.index, e.term)
     }
-    this.appliedEntryCount += entries.length
     this.options.machine.onEntriesApplied(this.appliedIndex)
   }
 

@@ -24,10 +24,10 @@ type OpenBackup = {
 }
 
 export class BackupStreams {
-  private readonly components: Pick<ReplicaComponents, 'log' | 'identity' | 'member'>
+  private readonly components: ReplicaComponents
   private readonly openBackupsById = new Map<string, OpenBackup>()
 
-  constructor(parts: Pick<ReplicaComponents, 'log' | 'identity' | 'member'>) {
+  constructor(parts: ReplicaComponents) {
     this.components = parts
   }
 

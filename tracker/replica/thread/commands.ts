@@ -3,89 +3,112 @@
 
 import { isConfigEntry } from '../../swarm/entries/entry.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import type { ProposalOutcome } from '../batches/proposals.ts'
+import type { MembershipRequest } from '../membership/requests.ts'
+import type { InjectedNetworkFault } from '../transport/frames/types.ts'
 import type { BackupStreams } from './backup.ts'
 import { recordAuditEvent } from './changes/audit.ts'
-import type {
-  ClusterEventForDisplay,
-  InjectedReplicaFault,
-  ReplicaCommand,
-  ResponseByCommandKind,
-} from './common/messages.ts'
+import type { InjectedReplicaFault, ReplicaCommand } from './common/messages.ts'
 import { DEFAULT_COMMIT_TIMEOUT_MS, type ReplicaComponents } from './components.ts'
 import { startOrCancelDrain } from './drain.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
 import { collectReplicaStatus, type MainLoopState } from './status.ts'
 
-export type CommandHandlerOptions = {
-  readonly components: ReplicaComponents
-  readonly backups: BackupStreams
-  readonly shutdown: ReplicaShutdown
-  readonly getMainLoopState: () => MainLoopState
-}
+export type ReplicaCommands = ReturnType<typeof createCommands>
 
-/** Returns the command handler. The response to a stop is sent at the end of shutdown (see shutdown.ts). */
-export function createCommandHandler(options: CommandHandlerOptions): (command: ReplicaCommand) => void {
-  const { emitToMainThread } = options.components
-  return (command) => {
-    // thread.ts handles updates of keys and addresses, because they can arrive before there is a member.
-    if (command.kind === 'keys' || command.kind === 'seedAddresses') return
-    if (command.kind === 'stop') return options.shutdown.beginShutdown(command)
-    const { commandId } = command
-    // If the command finishes synchronously, respond at once, before any other work runs.
-    const result = executeCommand(options, command)
-    const respond = (value: unknown): void => emitToMainThread({ kind: 'response', commandId, value })
-    if (!(result instanceof Promise)) respond(result)
-    else
-      result.then(respond, (error: Error) =>
-        emitToMainThread({ kind: 'error', commandId, message: error.message }),
-      )
-  }
-}
-
-type CommandResult = ResponseByCommandKind[keyof ResponseByCommandKind]
-
-function executeCommand(
-  o: CommandHandlerOptions,
-  command: Exclude<ReplicaCommand, { kind: 'stop' | 'keys' | 'seedAddresses' }>,
-): CommandResult | Promise<CommandResult> {
-  const { components, backups } = o
-  switch (command.kind) {
-    case 'status':
-      return collectReplicaStatus(components, o.getMainLoopState())
-    case 'snapshot':
-      return takeSnapshotNow(components)
-    case 'propose':
+/** Returns the functions that the main thread calls through its `ReplicaHandle`. */
+export function createCommands(
+  components: ReplicaComponents,
+  backups: BackupStreams,
+  shutdown: ReplicaShutdown,
+  loopState: MainLoopState,
+) {
+  const { options, log, member, changeFeed, membershipController, network } = components
+  const propose = (entry: Uint8Array) => proposeEntry(components, shutdown, entry)
+  return {
+    status: () => collectReplicaStatus(components, loopState),
+    /**
+     * Proposes a single Raft log entry, such as new settings or access lists. 'unknown' means that it timed
+     * out and may still commit.
+     */
+    propose: (entry: Uint8Array) =>
       // Only shard 0 changes the configuration. The other shards copy it.
-      return isConfigEntry(command.entry) && (components.options.cluster?.shard ?? 0) !== 0
+      isConfigEntry(entry) && (options.cluster?.shard ?? 0) !== 0 ? ('refused' as const) : propose(entry),
+    /**
+     * Publishes a torrent (see swarm/table/publications.ts). The record is batched with the front ends'
+     * changes.
+     */
+    publishTorrent: async (record: Int32Array) =>
+      refusesChanges(components, shutdown)
         ? 'refused'
-        : proposeEntry(o, command.entry)
-    case 'publish':
-      return publishTorrent(o, command.publicationRecord)
-    case 'members':
-      return components.membershipController.handleRequest(command.request)
-    case 'events':
-      return listDisplayEvents(components, command.afterEventNumber)
-    case 'note':
-      return recordAuditEvent(
-        components.member,
-        command.detail,
-        command.replicateToAllMembers ? (entry) => proposeEntry(o, entry) : null,
-      )
-    case 'fault':
-      return components.network?.injectFault(command.member, command.fault) ?? false
-    case 'localFault':
-      return injectLocalFault(components, command.fault)
-    case 'drain':
-      return startOrCancelDrain(components, command.isDraining)
-    case 'backup':
-      return backups.startBackup(command.includeCredentials)
-    case 'backupChunk':
-      return backups.readNextChunk(command.id)
-    case 'endBackup':
-      backups.endBackup(command.id)
-      return undefined
+        : changeFeed.publicationQueue.enqueuePublication(record, monotonicMs()),
+    /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
+    async takeSnapshot() {
+      const { replica } = member
+      await replica.snapshots.takeSnapshot(replica.appliedIndex, replica.confState)
+      return log.snapshot!.index
+    },
+    /**
+     * Adds, promotes, demotes or removes a member, or transfers leadership. Succeeds only on the leader. The
+     * reply includes a human-readable message.
+     */
+    changeMembership: (request: MembershipRequest) => membershipController.handleRequest(request),
+    /** Returns the cluster events after event number `since`, oldest first. The last 1,000 are kept. */
+    clusterEventsAfter: (since: number) => listDisplayEvents(components, since),
+    /** Adds an audit event. With `replicate`, it is replicated to the event logs of all members. */
+    recordAuditEvent: (detail: string, replicate: boolean) =>
+      recordAuditEvent(member, detail, replicate ? propose : null),
+    /**
+     * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns false
+     * if the member is unknown or fault injection is disabled.
+     */
+    injectNetworkFault: (member: number, fault: InjectedNetworkFault | null) =>
+      network?.injectFault(member, fault) ?? false,
+    /** Injects a fault into this replica. Returns false if fault injection is disabled. */
+    injectLocalFault: (fault: InjectedReplicaFault) => injectLocalFault(components, fault),
+    /**
+     * Starts or cancels draining. A draining replica keeps serving, but avoids leadership if another member can
+     * lead. Resolves with a human-readable result.
+     */
+    setDraining: (on: boolean) => startOrCancelDrain(components, on),
+    startBackup: (includeCredentials: boolean) => backups.startBackup(includeCredentials),
+    readBackupChunk: (id: string) => backups.readNextChunk(id),
+    endBackup: (id: string) => backups.endBackup(id),
   }
 }
+
+/** Runs a command and sends its response. */
+export function runCommand(
+  { emitToMainThread }: ReplicaComponents,
+  commands: ReplicaCommands,
+  { name, args, commandId }: Extract<ReplicaCommand, { kind: 'call' }>,
+): void {
+  const result: unknown = Reflect.apply(commands[name as keyof ReplicaCommands], commands, args)
+  const respond = (value: unknown): void => emitToMainThread({ kind: 'response', commandId, value })
+  // If the command finishes synchronously, respond at once, before any other work runs.
+  if (!(result instanceof Promise)) respond(result)
+  else
+    result.then(respond, (error: Error) =>
+      emitToMainThread({ kind: 'error', commandId, message: error.message }),
+    )
+}
+
+export async function proposeEntry(
+  components: ReplicaComponents,
+  shutdown: ReplicaShutdown,
+  entry: Uint8Array,
+): Promise<ProposalOutcome> {
+  const { member, options } = components
+  if (refusesChanges(components, shutdown)) return 'refused'
+  const { promise, resolve } = Promise.withResolvers<'unknown'>()
+  const timeout = setTimeout(() => resolve('unknown'), options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
+  const outcome = await Promise.race([member.propose(entry), promise])
+  clearTimeout(timeout)
+  return outcome
+}
+
+const refusesChanges = ({ log, member }: ReplicaComponents, shutdown: ReplicaShutdown): boolean =>
+  log.writeFailure !== null || member.lacksWritableMajority || shutdown.isShuttingDown
 
 /** Injects a slow disk or a thread pause. The pause starts only after the command's response is sent. */
 function injectLocalFault(
@@ -99,10 +122,7 @@ function injectLocalFault(
 }
 
 /** Returns the cluster events after event number `since`, with wall-clock times for display. */
-function listDisplayEvents(
-  { member, roster }: ReplicaComponents,
-  since: number,
-): readonly ClusterEventForDisplay[] {
+function listDisplayEvents({ member, roster }: ReplicaComponents, since: number) {
   const offsetMs = Date.now() - monotonicMs()
   return member.events.eventsAfterNumber(since).map(({ atMs, ...e }) => ({
     ...e,
@@ -110,32 +130,4 @@ function listDisplayEvents(
     name: e.member === 0 ? '' : roster.nameOf(e.member),
     memberNumber: e.member === 0 ? 0 : roster.shortIdOf(e.member),
   }))
-}
-
-export async function proposeEntry(
-  { components, shutdown }: Pick<CommandHandlerOptions, 'components' | 'shutdown'>,
-  entry: Uint8Array,
-): Promise<ResponseByCommandKind['propose']> {
-  const { log, member, options } = components
-  if (log.writeFailure !== null || member.lacksWritableMajority || shutdown.isShuttingDown) return 'refused'
-  const { promise, resolve } = Promise.withResolvers<'unknown'>()
-  const timeout = setTimeout(() => resolve('unknown'), options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
-  const outcome = await Promise.race([member.propose(entry), promise])
-  clearTimeout(timeout)
-  return outcome
-}
-
-async function publishTorrent(
-  { components, shutdown }: CommandHandlerOptions,
-  record: Int32Array,
-): Promise<ResponseByCommandKind['publish']> {
-  const { changeFeed, log, member } = components
-  if (log.writeFailure !== null || member.lacksWritableMajority || shutdown.isShuttingDown) return 'refused'
-  return await changeFeed.publicationQueue.enqueuePublication(record, monotonicMs())
-}
-
-async function takeSnapshotNow({ member, log }: ReplicaComponents): Promise<number> {
-  const { replica } = member
-  await replica.snapshots.takeSnapshot(replica.appliedIndex, replica.confState)
-  return log.snapshot!.index
 }

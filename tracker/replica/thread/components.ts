@@ -78,34 +78,28 @@ export type MainLoopCallbacks = {
   onRejectedAsCopy(message: string): void
 }
 
-export type ReplicaComponents = ReplicaStartupResources & {
+/** The components that the Raft member is built from. */
+type StateComponents = ReplicaStartupResources & {
   readonly mainLoopCallbacks: MainLoopCallbacks
   readonly incarnation: number
   readonly keepaliveMs: number
-  readonly sharedReplicaState: SharedReplicaState
   readonly swarmTable: Store
   readonly swarmStateMachine: SwarmMachine
   readonly directoryStateMachine: MembersMachine
   readonly roster: MemberRoster
   readonly changeFeed: RingFeed
-  readonly member: Member<PendingRingBatch>
-  readonly membershipController: MembershipController
   readonly statusReports: MemberReports
   readonly incarnations: IncarnationRegistry
-  /** Null for a standalone replica. */
-  readonly snapshotTransfers: SnapshotTransfers | null
-  readonly webSocketRelay: WebSocketRelay
-  /** Null for a standalone replica. */
-  readonly shardNetwork: ShardNetwork | null
-  /** Returns true once the bootstrap entry has been applied. */
-  readonly isBootstrapped: () => boolean
 }
+
+export type MemberComponents = StateComponents & ReturnType<typeof createRaftMember>
+export type ReplicaComponents = Awaited<ReturnType<typeof createComponents>>
 
 /** Loads the latest snapshot into the swarm table and builds the replica thread's components. */
 export async function createComponents(
   opened: ReplicaStartupResources,
   mainLoopCallbacks: MainLoopCallbacks,
-): Promise<ReplicaComponents> {
+) {
   const { options, log, identity, initialMemberDirectory, network } = opened
   const swarmTable = new Store(opened.swarmTableBuffers)
   let wasBootstrapped = false
@@ -152,59 +146,50 @@ export async function createComponents(
     statusReports,
     incarnations,
   }
-  const member: Member<PendingRingBatch> = createRaftMember(base, () => parts)
-  const membershipController = createMembershipController(opened, () => parts)
-  const snapshotTransfers =
-    network === null ? null : createSnapshotTransfers(opened, network, member, mainLoopCallbacks)
+  const parts: MemberComponents = { ...base, ...createRaftMember(base) }
+  const { member } = parts
   const sharedReplicaState = new SharedReplicaState(options.servingStateBuffer)
   const webSocketRelay = new WebSocketRelay(options.webSocketRelayPort, network, {
     id: identity.memberId,
     incarnation,
   })
-  const parts: ReplicaComponents = {
-    ...base,
+  return {
+    ...parts,
     sharedReplicaState,
-    member,
-    membershipController,
-    snapshotTransfers,
     webSocketRelay,
+    membershipController: createMembershipController(parts),
+    /** Null for a standalone replica. */
     shardNetwork: createShardNetwork(opened, swarmTable, executorRings),
+    /** Returns true once the bootstrap entry has been applied. */
     isBootstrapped,
   }
-  if (network !== null) routeNetworkEventsToMember(parts, network)
-  return parts
 }
 
-/** Creates the Raft member. `parts` returns the other components, and is called only once they all exist. */
-function createRaftMember(
-  base: Omit<
-    ReplicaComponents,
-    | 'sharedReplicaState'
-    | 'member'
-    | 'membershipController'
-    | 'snapshotTransfers'
-    | 'webSocketRelay'
-    | 'shardNetwork'
-    | 'isBootstrapped'
-  >,
-  parts: () => ReplicaComponents,
-): Member<PendingRingBatch> {
-  const { options, raftCore, identity, log, network, mainLoopCallbacks, incarnation, keepaliveMs } = base
-  const { swarmTable, directoryStateMachine, roster, changeFeed, statusReports, incarnations } = base
-  return new Member(
+/** Creates the Raft member and its snapshot transfers, which are null for a standalone replica. */
+function createRaftMember(base: StateComponents) {
+  const {
+    options,
+    identity,
+    network,
+    mainLoopCallbacks,
+    incarnation,
+    swarmTable,
+    roster,
+    statusReports,
+    incarnations,
+  } = base
+  const member: Member<PendingRingBatch> = new Member(
     {
-      core: raftCore,
+      ...base,
+      core: base.raftCore,
       group: 0,
       id: identity.memberId,
-      incarnation,
-      log,
-      machine: directoryStateMachine,
-      feed: changeFeed,
-      keepaliveMs,
+      machine: base.directoryStateMachine,
+      feed: base.changeFeed,
       transport: network?.transport ?? NULL_TRANSPORT,
       snapshotTransport: {
-        sendSnapshot: (to, m) => parts().snapshotTransfers?.queueSnapshotTransfer(to, m),
-        onSnapshotMessage: (from, m) => parts().snapshotTransfers?.onSnapshotMessage(from, m),
+        sendSnapshot: (to, m) => snapshotTransfers?.queueSnapshotTransfer(to, m),
+        onSnapshotMessage: (from, m) => snapshotTransfers?.onSnapshotMessage(from, m),
       },
       requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
       snapshotThresholdLogBytes: options.snapshotThresholdLogBytes,
@@ -212,19 +197,22 @@ function createRaftMember(
       clusterVersion: () => swarmTable.clusterVersion,
       leaderPriorityOf: (id) => roster.leadershipPreferenceOf(id),
       transfersToHighestPriority: options.cluster?.preferHighestIdAsLeader ?? false,
-      isLeaderByRequestedTransfer: () => statusReports.becameLeaderByTransfer(parts().member.term),
+      isLeaderByRequestedTransfer: () => statusReports.becameLeaderByTransfer(member.term),
       onLeaseReleased: () => mainLoopCallbacks.onFramesReceived(),
       onLeadershipChange: (isLeader) => {
         incarnations.onLeadershipChange(
           isLeader,
           (id, nonce) => network?.transport.isProcessConnected(id, nonce) ?? false,
         )
-        if (!isLeader) parts().snapshotTransfers?.cancelTransfersExceptTo(null)
+        if (!isLeader) snapshotTransfers?.cancelTransfersExceptTo(null)
       },
-      onConfigurationChange: (confState, entry) => handleConfigurationChange(parts(), confState, entry),
+      onConfigurationChange: (confState, entry) =>
+        handleConfigurationChange({ ...base, member, snapshotTransfers }, confState, entry),
     },
     monotonicMs(),
   )
+  const snapshotTransfers = network && createSnapshotTransfers(base, network, member)
+  return { member, snapshotTransfers }
 }
 
 const createShardNetwork = (
@@ -319,31 +307,27 @@ const agreedUpgradeClusterVersion = ({
   raiseClusterVersionAfterMs = MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS,
 }: ReplicaOptions): number => (performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0)
 
-const createMembershipController = (
-  { identity }: ReplicaStartupResources,
-  parts: () => ReplicaComponents,
-): MembershipController =>
-  new MembershipController({
+function createMembershipController(parts: MemberComponents): MembershipController {
+  const { identity, swarmTable, member, statusReports } = parts
+  return new MembershipController({
     identity,
-    clusterView: () => buildClusterView(parts()),
-    clusterVersion: () => parts().swarmTable.clusterVersion,
-    proposeConfChange: (change) => parts().member.proposeConfChange(change),
+    clusterView: () => buildClusterView(parts),
+    clusterVersion: () => swarmTable.clusterVersion,
+    proposeConfChange: (change) => member.proposeConfChange(change),
     transferLeadership: (to) => {
-      const { statusReports, member } = parts()
       statusReports.announceLeadershipTransfer(member.term, to, monotonicMs())
       return member.transferLeadership(to, monotonicMs())
     },
     onMembershipChanged: (message) => {
-      const { member } = parts()
       member.events.add(monotonicMs(), 'members changed', member.term, 0, message)
     },
   })
+}
 
 const createSnapshotTransfers = (
-  { log }: ReplicaStartupResources,
+  { log, mainLoopCallbacks: loop }: StateComponents,
   network: Network,
   member: Member<PendingRingBatch>,
-  loop: MainLoopCallbacks,
 ): SnapshotTransfers => {
   const { replica } = member
   return new SnapshotTransfers({
@@ -364,7 +348,7 @@ const createSnapshotTransfers = (
 }
 
 /** Routes network events to the member from now on. */
-function routeNetworkEventsToMember(parts: ReplicaComponents, network: Network): void {
+export function routeNetworkEventsToMember(parts: ReplicaComponents, network: Network): void {
   const {
     identity,
     incarnations,
@@ -433,11 +417,7 @@ function applyReportedMemberStarts(
     network.transport.closeSupersededConnectionsFrom(id)
 }
 
-function handleConfigurationChange(
-  parts: ReplicaComponents,
-  confState: ConfState,
-  entry: Entry | null,
-): void {
+function handleConfigurationChange(parts: MemberComponents, confState: ConfState, entry: Entry | null): void {
   const { network, identity, directoryStateMachine, roster, snapshotTransfers, mainLoopCallbacks } = parts
   directoryStateMachine.onConfigurationChange(confState, entry)
   roster.recomputeFromDirectory()

@@ -7,20 +7,13 @@ import { residentMemoryRanges } from '../../swarm/snapshot/snapshot.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { SharedReplicaState } from '../../threads/state.ts'
-import type { ProposalOutcome } from '../batches/proposals.ts'
-import type { MembershipReply } from '../membership/controller.ts'
-import type { MembershipRequest } from '../membership/requests.ts'
-import type { InjectedNetworkFault } from '../transport/frames/types.ts'
+import type { ReplicaCommands } from './commands.ts'
 import type {
-  ClusterEventForDisplay,
   InjectedReplicaFault,
   ReplicaCommand,
-  ReplicaCommandWithoutId,
   ReplicaFailureKind,
   ReplicaOptions,
-  ReplicaStatus,
   ReplicaThreadEvent,
-  ResponseByCommandKind,
 } from './common/messages.ts'
 
 /**
@@ -44,66 +37,7 @@ export type OpenReplicaOptions = ReplicaOptions & {
   readonly signal?: AbortSignal
 }
 
-export interface ReplicaHandle {
-  readonly swarmTableBuffers: StoreBuffers
-  status(): Promise<ReplicaStatus>
-  /**
-   * Proposes a single Raft log entry, such as new settings or access lists. 'unknown' means that it timed
-   * out and may still commit.
-   */
-  propose(entry: Uint8Array): Promise<ProposalOutcome>
-  /**
-   * Publishes a torrent (see swarm/table/publications.ts). The record is batched with the front ends'
-   * changes.
-   */
-  publishTorrent(record: Int32Array): Promise<ResponseByCommandKind['publish']>
-  /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
-  takeSnapshot(): Promise<number>
-  /**
-   * Adds, promotes, demotes or removes a member, or transfers leadership. Succeeds only on the leader. The
-   * reply includes a human-readable message.
-   */
-  changeMembership(request: MembershipRequest): Promise<MembershipReply>
-  /** Returns the cluster events after event number `since`, oldest first. The last 1,000 are kept. */
-  clusterEventsAfter(since: number): Promise<readonly ClusterEventForDisplay[]>
-  /** Adds an audit event. With `replicate`, it is replicated to the event logs of all members. */
-  recordAuditEvent(detail: string, replicate: boolean): void
-  /**
-   * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns false
-   * if the member is unknown or fault injection is disabled.
-   */
-  injectNetworkFault(member: number, fault: InjectedNetworkFault | null): Promise<boolean>
-  /** Injects a fault into this replica. Returns false if fault injection is disabled. */
-  injectLocalFault(fault: InjectedReplicaFault): Promise<boolean>
-  /**
-   * Starts or cancels draining. A draining replica keeps serving, but avoids leadership if another member can
-   * lead. Resolves with a human-readable result.
-   */
-  setDraining(on: boolean): Promise<string>
-  /**
-   * Takes a snapshot and streams it in chunks as a backup file, without secrets other than the requested
-   * credentials.
-   */
-  startBackup(
-    includeCredentials?: boolean,
-  ): Promise<{ readonly totalBytes: number; readonly chunks: AsyncGenerator<Uint8Array> }>
-  /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
-  removalReason(): string
-  /**
-   * Returns the reason why another member rejects this process as a stale or duplicate copy, or '' if none
-   * does.
-   */
-  copyRejectionReason(): string
-  /**
-   * Stops the replica after committing the changes that the front ends have queued. With `purge`, also
-   * deletes the log.
-   */
-  stop(options: { readonly purge: boolean }): Promise<void>
-  /** Resolves when the replica first becomes able to serve announces. */
-  readonly whenFirstServing: Promise<void>
-  /** Resolves if the thread exits without having been stopped. */
-  readonly whenFailed: Promise<ReplicaFailed>
-}
+export type ReplicaHandle = Awaited<ReturnType<typeof openReplica>>
 
 const EXIT_CODE_BY_FAILURE_KIND: Record<ReplicaFailureKind, number> = {
   damaged: IO,
@@ -139,53 +73,31 @@ type PendingCommand = { readonly resolve: (value: never) => void; readonly rejec
  * Starts the replica thread. Resolves when its swarm table is readable, which may be before there is a
  * leader. Rejects with ReplicaFailed.
  */
-export const openReplica = ({
+export const openReplica = async ({
   onStatusMessage,
   onWarning,
   networkKeyUpdates,
   seedAddressUpdates,
   signal,
   ...options
-}: OpenReplicaOptions): Promise<ReplicaHandle> => {
-  const worker = new Worker(new URL('./thread.ts', import.meta.url), {
-    name: 'replica',
-    workerData: options,
-    transferList: [options.webSocketRelayPort, options.shardFrontEnds?.channelPort].filter(
-      (port) => port !== undefined,
-    ),
-    resourceLimits: { maxYoungGenerationSizeMb: V8_YOUNG_GENERATION_MIB },
-  })
+}: OpenReplicaOptions) => {
+  const worker = startThread(options)
   const control = new SharedReplicaState(options.servingStateBuffer)
   const pending = new Map<number, PendingCommand>()
   let count = 0
   let stopping = false
   let failure: ReplicaFailed | null = null
   const lastMessageByKind = new Map<ReplicaThreadEvent['kind'], string>()
-  const failed = createDeferred<ReplicaFailed>()
-  const serving = createDeferred<void>()
-  const opened = createDeferred<ReplicaHandle>()
-  const ended = createDeferred<void>()
-  const send: SendCommand = (command) =>
+  const failed = Promise.withResolvers<ReplicaFailed>()
+  const serving = Promise.withResolvers<void>()
+  const opened = Promise.withResolvers<StoreBuffers>()
+  const ended = Promise.withResolvers<void>()
+  const send: Send = (command) =>
     new Promise((resolve, reject) => {
       if (failure !== null) return reject(failure)
-      count++
-      pending.set(count, { resolve, reject })
-      worker.postMessage({ ...command, commandId: count })
+      pending.set(++count, { resolve, reject })
+      post({ ...command, commandId: count })
     })
-  const handle = (swarmTableBuffers: StoreBuffers): ReplicaHandle => ({
-    swarmTableBuffers,
-    whenFirstServing: serving.promise,
-    whenFailed: failed.promise,
-    ...createCommandMethods(send, control),
-    removalReason: () => lastMessageByKind.get('removed') ?? '',
-    copyRejectionReason: () => lastMessageByKind.get('incarnationRejected') ?? '',
-    stop: async ({ purge }) => {
-      stopping = true
-      control.unblockReplicaThread()
-      if (failure === null) await send({ kind: 'stop', purge })
-      await ended.promise
-    },
-  })
   const post = (command: ReplicaCommand): void => worker.postMessage(command)
   const stopEarly = (): void => post({ kind: 'stop', commandId: 0, purge: false })
   const fail = (error: ReplicaFailed): void => {
@@ -200,7 +112,7 @@ export const openReplica = ({
   }
   worker.on('message', (event: ReplicaThreadEvent) => {
     if (event.kind === 'open' && signal?.aborted === true) stopEarly()
-    else if (event.kind === 'open') opened.resolve(handle(event.store))
+    else if (event.kind === 'open') opened.resolve(event.store)
     else if (event.kind === 'serving') serving.resolve()
     else if (event.kind === 'warning') onWarning?.(event.message)
     else if (event.kind === 'note' || event.kind === 'removed' || event.kind === 'incarnationRejected') {
@@ -212,88 +124,107 @@ export const openReplica = ({
     if (event.kind === 'response' || event.kind === 'error') pending.delete(event.commandId)
   })
   signal?.addEventListener('abort', stopEarly)
-  networkKeyUpdates?.subscribe((now) => post({ kind: 'keys', commandId: 0, keys: now }))
-  seedAddressUpdates?.subscribe((now) => post({ kind: 'seedAddresses', commandId: 0, seedAddresses: now }))
+  networkKeyUpdates?.subscribe((now) => post({ kind: 'keys', keys: now }))
+  seedAddressUpdates?.subscribe((now) => post({ kind: 'seedAddresses', seedAddresses: now }))
   worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
   worker.on('exit', (code) => {
     if (code !== OK || !stopping)
       fail(new ReplicaFailed('bug', `the replica thread exited unexpectedly (exit code ${code})`))
     ended.resolve()
   })
-  return opened.promise.then((replica) => keepSwarmTableInHugePages(replica, ended.promise))
+  const swarmTableBuffers = await opened.promise
+  await keepSwarmTableInHugePages(swarmTableBuffers, ended.promise)
+  return {
+    swarmTableBuffers,
+    /** Resolves when the replica first becomes able to serve announces. */
+    whenFirstServing: serving.promise,
+    /** Resolves if the thread exits without having been stopped. */
+    whenFailed: failed.promise,
+    ...createCommandMethods(remoteOver(send), control),
+    /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
+    removalReason: () => lastMessageByKind.get('removed') ?? '',
+    /**
+     * Returns the reason why another member rejects this process as a stale or duplicate copy, or '' if none
+     * does.
+     */
+    copyRejectionReason: () => lastMessageByKind.get('incarnationRejected') ?? '',
+    /**
+     * Stops the replica after committing the changes that the front ends have queued. With `purge`, also
+     * deletes the log.
+     */
+    async stop({ purge }: { readonly purge: boolean }) {
+      stopping = true
+      control.unblockReplicaThread()
+      if (failure === null) await send({ kind: 'stop', purge })
+      await ended.promise
+    },
+  }
 }
 
-/** Returns the handle's methods that each send one command to the replica thread. */
-const createCommandMethods = (
-  send: SendCommand,
-  control: SharedReplicaState,
-): Omit<
-  ReplicaHandle,
-  'swarmTableBuffers' | 'whenFirstServing' | 'whenFailed' | 'removalReason' | 'copyRejectionReason' | 'stop'
-> => ({
-  status: () => send({ kind: 'status' }),
-  propose: (entry) => send({ kind: 'propose', entry }),
-  publishTorrent: (publicationRecord) => send({ kind: 'publish', publicationRecord }),
-  takeSnapshot: () => send({ kind: 'snapshot' }),
-  changeMembership: (request) => send({ kind: 'members', request }),
-  clusterEventsAfter: (afterEventNumber) => send({ kind: 'events', afterEventNumber }),
-  recordAuditEvent: (detail, replicateToAllMembers) =>
-    void send({ kind: 'note', detail, replicateToAllMembers }).catch(() => {}),
-  injectNetworkFault: (member, fault) => send({ kind: 'fault', member, fault }),
-  injectLocalFault: (fault) => {
+const remoteOver =
+  (send: Send): Remote =>
+  (name) =>
+  (...args) =>
+    send({ kind: 'call', name, args })
+
+/** Returns the handle's methods that run on the replica thread. commands.ts describes them. */
+const createCommandMethods = (remote: Remote, control: SharedReplicaState) => ({
+  status: remote('status'),
+  propose: remote('propose'),
+  publishTorrent: remote('publishTorrent'),
+  takeSnapshot: remote('takeSnapshot'),
+  changeMembership: remote('changeMembership'),
+  clusterEventsAfter: remote('clusterEventsAfter'),
+  injectNetworkFault: remote('injectNetworkFault'),
+  setDraining: remote('setDraining'),
+  recordAuditEvent: (detail: string, replicate: boolean): void =>
+    void remote('recordAuditEvent')(detail, replicate).catch(() => {}),
+  injectLocalFault(fault: InjectedReplicaFault) {
     control.unblockReplicaThread()
-    return send({ kind: 'localFault', fault })
+    return remote('injectLocalFault')(fault)
   },
-  setDraining: (isDraining) => send({ kind: 'drain', isDraining }),
-  startBackup: (includeCredentials = false) => streamBackup(send, includeCredentials),
+  /**
+   * Takes a snapshot and streams it in chunks as a backup file, without secrets other than the requested
+   * credentials.
+   */
+  async startBackup(includeCredentials = false) {
+    const { id, totalBytes } = await remote('startBackup')(includeCredentials)
+    return { totalBytes, chunks: pullBackupChunks(remote, id) }
+  },
 })
 
 /** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
-async function keepSwarmTableInHugePages(
-  replica: ReplicaHandle,
-  ended: Promise<void>,
-): Promise<ReplicaHandle> {
+async function keepSwarmTableInHugePages(buffers: StoreBuffers, ended: Promise<void>): Promise<void> {
   const native = await import('../../native/huge-pages.ts').catch(() => null)
-  const store = new Store(replica.swarmTableBuffers)
+  const store = new Store(buffers)
   if (native !== null) void ended.then(native.keepInHugePages(() => residentMemoryRanges(store)))
-  return replica
 }
 
-type SendCommand = <K extends keyof ResponseByCommandKind>(
-  command: Extract<ReplicaCommandWithoutId, { kind: K }>,
-) => Promise<ResponseByCommandKind[K]>
+type Send = (
+  command: { kind: 'stop'; purge: boolean } | { kind: 'call'; name: string; args: unknown[] },
+) => Promise<never>
 
-async function streamBackup(
-  send: SendCommand,
-  includeCredentials: boolean,
-): ReturnType<ReplicaHandle['startBackup']> {
-  const { id, totalBytes } = await send({ kind: 'backup', includeCredentials })
-  const piece = () => send({ kind: 'backupChunk', id })
-  return {
-    totalBytes,
-    chunks: pullBackupChunks(piece, () => void send({ kind: 'endBackup', id }).catch(() => {})),
-  }
-}
+/** Returns a function that runs the named command on the replica thread. */
+type Remote = <K extends keyof ReplicaCommands>(
+  name: K,
+) => (...args: Parameters<ReplicaCommands[K]>) => Promise<Awaited<ReturnType<ReplicaCommands[K]>>>
 
 /** Yields backup chunks on demand, without read-ahead. A slow reader delays only its own backup. */
-async function* pullBackupChunks(
-  next: () => Promise<Uint8Array | null>,
-  end: () => void,
-): AsyncGenerator<Uint8Array> {
+async function* pullBackupChunks(remote: Remote, id: string): AsyncGenerator<Uint8Array> {
+  const next = remote('readBackupChunk')
   try {
-    for (let piece = await next(); piece !== null; piece = await next()) yield piece
+    for (let piece = await next(id); piece !== null; piece = await next(id)) yield piece
   } finally {
-    end()
+    remote('endBackup')(id).catch(() => {})
   }
 }
 
-const createDeferred = <T>(): {
-  promise: Promise<T>
-  resolve: (value: T) => void
-  reject: (error: Error) => void
-} => {
-  const resolvers = Promise.withResolvers<T>()
-  // Avoid an unhandled rejection if the promise is rejected before anything awaits it.
-  resolvers.promise.catch(() => {})
-  return resolvers
-}
+const startThread = (options: ReplicaOptions): Worker =>
+  new Worker(new URL('./thread.ts', import.meta.url), {
+    name: 'replica',
+    workerData: options,
+    transferList: [options.webSocketRelayPort, options.shardFrontEnds?.channelPort].filter(
+      (port) => port !== undefined,
+    ),
+    resourceLimits: { maxYoungGenerationSizeMb: V8_YOUNG_GENERATION_MIB },
+  })

@@ -6,11 +6,17 @@ import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { retiredTorrentIndexMemory } from '../../swarm/peers/torrent-index.ts'
 import { monotonicMs, SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
-import { type EventLoopStats, newEventLoopStats, runEventLoop } from '../event-loop.ts'
+import { runEventLoop } from '../event-loop.ts'
 import { encodeIdentity } from '../membership/bootstrap/decide.ts'
 import { BackupStreams } from './backup.ts'
-import { createCommandHandler } from './commands.ts'
-import { createComponents, type ReplicaComponents, type ReplicaStartupResources } from './components.ts'
+import { createCommands, runCommand } from './commands.ts'
+import type { ReplicaCommand } from './common/messages.ts'
+import {
+  createComponents,
+  type ReplicaComponents,
+  type ReplicaStartupResources,
+  routeNetworkEventsToMember,
+} from './components.ts'
 import { transferLeadershipForDrain } from './drain.ts'
 import { createShardController } from './shard.ts'
 import { ReplicaShutdown } from './shutdown.ts'
@@ -46,20 +52,21 @@ export async function runMainLoopUntilStopped(
     onRejectedAsCopy: (message) => running?.onRejectedAsCopy(message),
   })
   running = new MainLoop(parts, sleeper)
+  if (parts.network !== null) routeNetworkEventsToMember(parts, parts.network)
   await running.run(port)
 }
 
-class MainLoop {
+class MainLoop implements MainLoopState {
   private readonly components: ReplicaComponents
   private readonly sleeper: Sleeper
-  private readonly loopStats: EventLoopStats = newEventLoopStats()
+  readonly loopStats = { totalSyncMs: 0 }
   private readonly backups: BackupStreams
   private readonly shutdown: ReplicaShutdown
   private readonly shardRoutes: ShardRoutes
   private shardController: ReturnType<typeof createShardController> = null
-  private diskErrorMessage = ''
+  diskError = ''
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
-  private removalReason = ''
+  removalReason = ''
   /** The reason why another member rejects this process as a stale or duplicate copy, or ''. */
   private copyRejectionReason = ''
   private hasEmittedServingEvent = false
@@ -82,14 +89,13 @@ class MainLoop {
     const { components, shutdown, backups } = this
     const { member, log, emitToMainThread, swarmTable, incarnations, changeFeed, sharedReplicaState } =
       components
-    const handleCommand = createCommandHandler({
-      components,
-      backups,
-      shutdown,
-      getMainLoopState: () => this.loopState(),
-    })
-    port.on('message', (command) => {
-      this.sleeper.runAndWakeLoop(() => handleCommand(command))
+    const commands = createCommands(components, backups, shutdown, this)
+    // thread.ts handles updates of keys and addresses, because they can arrive before there is a member.
+    port.on('message', (command: ReplicaCommand) => {
+      this.sleeper.runAndWakeLoop(() => {
+        if (command.kind === 'call') runCommand(components, commands, command)
+        if (command.kind === 'stop') shutdown.beginShutdown(command)
+      })
       if (shutdown.isShuttingDown) this.publishServingState()
     })
     emitToMainThread({ kind: 'open', store: swarmTable.buffers })
@@ -111,7 +117,7 @@ class MainLoop {
           ),
         pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
         onWriteError: (error) => {
-          this.diskErrorMessage = error?.message ?? ''
+          this.diskError = error?.message ?? ''
         },
         shouldExit: () => shutdown.advanceShutdownAndCheckDone(),
       },
@@ -138,11 +144,6 @@ class MainLoop {
       await incarnations.save(log)
     }
     throw error
-  }
-
-  private loopState(): MainLoopState {
-    const { diskErrorMessage, removalReason, loopStats } = this
-    return { diskError: diskErrorMessage, removalReason, loopStats }
   }
 
   onRejectedAsCopy(message: string): void {
@@ -212,7 +213,7 @@ class MainLoop {
     const { sharedReplicaState, member, isBootstrapped, emitToMainThread } = this.components
     sharedReplicaState.setLeadershipPeriod(member.leaseTracker.tenure.leadingSinceMs, member.leaseUntilMs)
     sharedReplicaState.setLeaseUntil(member.leaseUntilMs)
-    const full = member.lacksWritableMajority || this.diskErrorMessage !== ''
+    const full = member.lacksWritableMajority || this.diskError !== ''
     if (sharedReplicaState.diskFull !== full) sharedReplicaState.setDiskFull(full)
     const serving =
       isBootstrapped() &&

@@ -31,7 +31,7 @@ export function createShardController(
     leaderAddress: () => members().find(({ id }) => id === member.replica.status.leader)?.address ?? '',
     memberAddresses: () => members().map(({ address }) => address),
     propose: async (entry) =>
-      (await mainLoopCallbacks.runAndWakeLoop(() => proposeEntry({ components, shutdown }, entry))) ===
+      (await mainLoopCallbacks.runAndWakeLoop(() => proposeEntry(components, shutdown, entry))) ===
       'committed',
     call: sendCallsOver(shardNetwork.channels),
     nowMs: monotonicMs,

@@ -7,7 +7,6 @@ import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
 import type { EventLoopStats } from '../event-loop.ts'
 import { nextVersionUpgrade, type VersionUpgrade } from '../membership/cluster-version.ts'
 import { memberNumberTakenMessage } from '../membership/renumber.ts'
-import type { MemberStatus, ReplicaStatus } from './common/messages.ts'
 import type { ReplicaComponents } from './components.ts'
 
 /** The part of a replica's status that its main loop keeps. */
@@ -18,8 +17,11 @@ export type MainLoopState = {
   readonly loopStats: EventLoopStats
 }
 
-export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLoopState): ReplicaStatus => {
-  const { options, log, identity, member, sharedReplicaState, membershipController } = parts
+export type ReplicaStatus = ReturnType<typeof collectReplicaStatus>
+export type MemberStatus = ReplicaStatus['members'][number]
+
+export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLoopState) => {
+  const { options, log, identity, member, sharedReplicaState, membershipController, changeFeed } = parts
   const { diskError, removalReason, loopStats } = loopState
   const { replica } = member
   const nowMs = monotonicMs()
@@ -30,11 +32,13 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     clusterId: identity.clusterId,
     role: replica.status.role,
     term: replica.status.term,
+    /** The leader's member ID, or 0 if it is unknown. */
     leaderId: replica.status.leader,
     members: memberStatusesOf(parts, diskError, nowMs),
     clusterVersion: parts.swarmTable.clusterVersion,
     nextClusterVersionUpgrade: nextClusterVersionUpgrade(parts, nowMs),
     isJointConfiguration,
+    /** True while a membership change is in progress, either joint or requested on this replica. */
     isMembershipChanging: isJointConfiguration || membershipController.isMembershipChanging,
     draining: parts.statusReports.draining,
     removalReason,
@@ -44,58 +48,38 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
       address,
     })),
     shortIdConflictMessage: describeShortIdConflict(parts),
+    /** A hash that identifies the active network key, or '' for a standalone replica. */
     networkKeyFingerprint: parts.network?.networkKeyFingerprint ?? '',
     rejectedConnections: parts.network?.transport.rejectedConnections ?? [],
     copiedDataDirRejectionCount: parts.incarnations.rejectedConnectionCount,
     lastCopyRejectionReason: parts.incarnations.lastRejectionReason,
+    /** What the next membership change is waiting for, or '' if nothing. */
     membershipPendingReason: membershipController.pendingReason,
     commitIndex: replica.status.commit,
     appliedIndex: replica.appliedIndex,
-    firstLogIndex: log.firstIndex,
     lastIndex: log.lastIndex,
     logBytes: log.bytes,
     snapshotIndex: log.snapshot?.index ?? 0,
     isTakingSnapshot: replica.snapshots.snapshotInProgress !== null,
     snapshotsTaken: replica.snapshots.snapshotsTakenCount,
     diskFull: sharedReplicaState.diskFull,
+    /** The current write error or the error of the last snapshot, or '' if there is none. */
     diskError: diskError || (replica.snapshots.lastError?.message ?? ''),
-    failedDiskWriteCount: loopStats.failedWrites,
+    /** True while the replica holds a lease and serves announces. */
     serving: sharedReplicaState.state === SERVING && member.canServeReads(nowMs),
-    leaseRemainingMs: Math.max(0, member.leaseUntilMs - nowMs),
     isRejectingWrites: member.lacksWritableMajority,
     busyLoopIterationCount: replica.processedReadyCount,
     logSyncCount: replica.logWriteCount,
-    logSyncDurationsMs: loopStats.syncMs,
-    ...batchCountersOf(parts),
-    appliedEntryCount: replica.appliedEntryCount,
-    droppedProposals: replica.droppedProposalCount,
-    electionsStartedCount: member.campaignCount,
-    ignoredVoteRequests: member.ignoredVoteRequestCount,
-    invalidMessageCount: member.invalidRaftMessageCount,
-    piggybackedCommitNoticeCount: member.piggybackedCommitNoticeCount,
+    totalLogSyncSeconds: loopStats.totalSyncMs / 1000,
+    committedBatchCount: changeFeed.committedBatchCount,
+    commitLatencySumMs: changeFeed.commitLatencySumMs,
+    batchedChangeCount: changeFeed.batchedChangeCount,
     incarnation: parts.incarnation,
+    /** The cluster's replicated clock in milliseconds, which log entries advance. */
     clusterTimeMs: parts.swarmStateMachine.timeMs,
-    raftCoreMemoryBytes: parts.raftCore.size(),
     consistency: options.consistency ?? 'committed',
   }
 }
-
-/** Returns the counters of peer changes, and of the batches that carry them to the leader. */
-const batchCountersOf = ({ changeFeed, member: { batcher, forwarder } }: ReplicaComponents) => ({
-  committedBatchCount: changeFeed.committedBatchCount,
-  commitLatencySumMs: changeFeed.commitLatencySumMs,
-  batchedChangeCount: changeFeed.batchedChangeCount,
-  batchedPeerRefreshCount: changeFeed.batchedPeerRefreshCount,
-  rejectedChangeCount: changeFeed.rejectedChangeCount,
-  timedOutChangeCount: changeFeed.timedOutChangeCount,
-  batchesForwardedToLeader: forwarder.forwardedBatchCount,
-  batchesResentToLeader: forwarder.resentBatchCount,
-  batchesRejectedByLeader: forwarder.rejectedBatchCount,
-  proposedFollowerBatchCount: batcher.proposedRemoteBatchCount,
-  rejectedFollowerBatchCount: batcher.rejectedBatchCount,
-  outOfOrderFollowerBatchCount: batcher.outOfOrderBatchCount,
-  malformedFollowerBatchCount: batcher.invalidBatchCount,
-})
 
 /** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
 const describeShortIdConflict = ({
@@ -141,7 +125,7 @@ const nextClusterVersionUpgrade = (
   )
 }
 
-const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: number): MemberStatus[] => {
+const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: number) => {
   const { identity, network, statusReports, roster, directoryStateMachine } = parts
   const { replica, peers } = parts.member
   const { voters, votersOutgoing, learners, learnersNext } = replica.confState
@@ -158,32 +142,44 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
     return {
       id,
       name: roster.nameOf(id),
+      /** The member number shown to users (`--id`), or 0 if it is not known yet. */
       shortMemberId: roster.shortIdOf(id),
       address: directoryStateMachine.directory.members.find((m) => m.id === id)?.address ?? '',
       isVoter: voters.includes(id) || votersOutgoing.includes(id),
       isLocalReplica,
+      /**
+       * The member's Raft match index, or null if it is unknown, as it is on a follower for other members.
+       */
       matchIndex,
       lagInLogEntries: matchIndex === null ? null : Math.max(0, status.lastIndex - matchIndex),
-      raftProgressState: isLocalReplica ? '' : (known?.state ?? ''),
+      /** Time since the last frame from the member, or null if none has arrived. */
       msSinceContact: isLocalReplica ? 0 : peerState === null ? null : nowMs - peerState.lastContactAtMs,
+      /** True if the member reports that its disk writes fail. */
       diskFailing: isLocalReplica ? diskError !== '' : (peerState?.diskFailing ?? false),
+      /** The highest cluster version that the member supports, or 0 if it is unknown. */
       clusterVersion: isLocalReplica ? MAX_CLUSTER_VERSION : (connection?.maxClusterVersion ?? 0),
+      /**
+       * The member's start count (incarnation) that this replica accepts as current, or 0 if none is recorded.
+       */
       incarnation: isLocalReplica
         ? parts.incarnation
         : (parts.incarnations.knownIncarnationOf(id)?.incarnation ?? 0),
+      /**
+       * The applied index in the member's last status report (about a second old), or null before its first.
+       */
       appliedIndex: report?.applied ?? null,
       softwareVersion: report?.version ?? '',
       diskUsageBytes: report?.diskBytes ?? null,
       controlAddress: report?.control ?? '',
       draining: report?.draining ?? false,
+      /** ID of the voter with the same name that this learner replaces, or 0 for none. */
       replacedVoterId: voterIdReplacedByLearner(parts, id),
-      sendQueueBytes: connection?.queuedBytes ?? 0,
+      /** Connection state: connected, connecting, dialing, refused or cut. '' for this replica itself. */
       connectionState: isLocalReplica ? '' : (connection?.state ?? ''),
       connectionDetail: connection?.detail ?? '',
       rttMs: connection?.rttMs ?? null,
       sentBytes: connection?.sentBytes ?? 0,
       receivedBytes: connection?.receivedBytes ?? 0,
-      socketWriteCount: connection?.writes ?? 0,
     }
   })
 }

@@ -5,9 +5,9 @@ import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
 import type { Directory } from '../directory/directory.ts'
 import { type ClusterView, viewFromMember } from '../membership/view.ts'
 import type { MemberReports } from './common/status-report.ts'
-import type { ReplicaComponents } from './components.ts'
+import type { MemberComponents } from './components.ts'
 
-export function buildClusterView(parts: ReplicaComponents): ClusterView {
+export function buildClusterView(parts: MemberComponents): ClusterView {
   const { identity, options, statusReports, keepaliveMs } = parts
   const nowMs = monotonicMs()
   return {

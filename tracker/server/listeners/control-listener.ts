@@ -41,7 +41,7 @@ export type RunningMember = JoinedReplicaOperations & {
   readonly metricsText: () => Promise<string>
   readonly live: () => ProbeResult
   readonly ready: () => ProbeResult
-  readonly replica: Pick<ReplicaHandle, 'setDraining' | 'recordAuditEvent'>
+  readonly replica: ReplicaHandle
 }
 
 type WatchedConfigFile = {

@@ -5,9 +5,7 @@
 import type { MessagePort } from 'node:worker_threads'
 import type { Logger } from '@skep/cli/log.ts'
 import { formatEndpoint } from '@skep/cli/options/values.ts'
-import type { TokenAuthenticator } from '../../admin/auth/tokens.ts'
-import type { WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
-import { type HttpFrontEnd, type HttpOptions, startHttp } from '../../frontend/http/server.ts'
+import { type HttpOptions, startHttp } from '../../frontend/http/server.ts'
 import { startListing } from '../../frontend/listing/start.ts'
 import type { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
@@ -19,16 +17,14 @@ import type { ShardClient } from '../../shard/forward/client.ts'
 import { CONFIG_SHARD } from '../../shard/ring/ring.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ApiAuthenticator } from './api-auth.ts'
+import type { OpenControlListener } from './control-listener.ts'
 import { ControlRelay, type ControlRelayOptions } from './control-relay.ts'
-import type { PublicTlsSettings } from './tls.ts'
 import { webUiFile } from './web-ui.ts'
 
-type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets' | 'tls'> & {
+type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets'> & {
   readonly namedPeers: NamedPeers
   readonly shards: ShardClient
   readonly shardAdmin: Pick<ShardAdmin, 'list' | 'findConfigLeader'>
-  readonly tls: PublicTlsSettings | null
-  readonly controlHost: string
   readonly log: Logger
   /** Ring buffers that carry browser peers' changes to the replica thread. */
   readonly webSocketRingBuffers: FrontEndRingBuffers
@@ -36,24 +32,13 @@ type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets' | 't
 }
 
 /** The running HTTP and WebSocket servers, which share the HTTP port. */
-type HttpAndWebSocketFrontEnds = HttpFrontEnd & {
-  warnings(): string[]
-  webSocketCounters(): Record<string, number>
-}
-
-type ControlApiAccess = {
-  readonly watchedNetworkKeys: WatchedNetworkKeys
-  readonly tokens: Pick<TokenAuthenticator, 'authenticate'>
-  /** Port of the control API. */
-  readonly port: number
-}
+export type HttpPort = Awaited<ReturnType<typeof openHttp>>
 
 export type Member = Awaited<ReturnType<ControlRelayOptions['listMembers']>>[number]
 
 /** Creates the token permission check and the relay from the HTTP port to the control API of any member. */
 export function createControlRelay(
-  { tls, controlHost }: Pick<HttpPortOptions, 'tls' | 'controlHost'>,
-  { watchedNetworkKeys, tokens, port }: ControlApiAccess,
+  { tls, overridableConfig: { config }, watchedNetworkKeys, tokens, port }: OpenControlListener,
   listMembers: ControlRelayOptions['listMembers'],
   findConfigLeader: ControlRelayOptions['findConfigLeader'] = async () => null,
 ) {
@@ -66,7 +51,7 @@ export function createControlRelay(
     pinnedCertificate: tls?.certificate ?? null,
     listMembers,
     findConfigLeader,
-    localControlEndpoint: formatEndpoint({ host: connectAddressForBindHost(controlHost), port }),
+    localControlEndpoint: formatEndpoint({ host: connectAddressForBindHost(config.controlHost), port }),
   })
   return { relay, permissionOf, authenticator }
 }
@@ -74,9 +59,9 @@ export function createControlRelay(
 /** Starts the HTTP and WebSocket front ends. Rejects with the same errors as `startHttp`. */
 export async function openHttp(
   { log, ...options }: HttpPortOptions,
-  controlAccess: ControlApiAccess,
+  controlListener: OpenControlListener,
   replica: ReplicaHandle,
-): Promise<HttpAndWebSocketFrontEnds> {
+) {
   const listMembers = async (name: string): Promise<readonly Member[]> => {
     const { members } = await replica.status()
     if (members.some((member) => member.name === name)) return members
@@ -93,8 +78,7 @@ export async function openHttp(
     return members?.find(({ name }) => name === leader.name) ?? { ...leader, isLocalReplica: false }
   }
   const { relay, permissionOf, authenticator } = createControlRelay(
-    options,
-    controlAccess,
+    controlListener,
     listMembers,
     findConfigLeader,
   )
@@ -117,6 +101,7 @@ export async function openHttp(
     }),
     webUiFile,
     webSockets: web.upgrade,
+    onError: (err) => log.error({ err }, 'an HTTP request failed'),
   })
   return {
     port: http.port,

@@ -30,7 +30,9 @@ import {
   udpWarnings,
 } from '../components.ts'
 import { openHttp } from '../listeners/http.ts'
-import { type StatusReporter, startStatusReporter } from '../stats/report.ts'
+import { startStatusReporter } from '../stats/report.ts'
+import type { StatsSources } from '../stats/stats.ts'
+import { createPeerTotalsScanner } from '../stats/table-scan.ts'
 import { type BaseServices, openBaseServices, type ReplicaRunOptions } from './base-services.ts'
 import { ownShortId, startReplicaAndAwaitMembership } from './member.ts'
 import { startRecordingReplicas } from './record-replicas.ts'
@@ -87,13 +89,13 @@ export async function runReplica(
   try {
     const core = await startReplicaThreadAndUdp(options, base, stops)
     const { replica, store, udp } = core
-    const { report, warnings } = startBackupsAndStatusReporting(options, base, core, stops)
-    const http = await openHttpAndEnableControlApi(options, base, core, report, stops)
+    const statsSources = startBackupsAndCollectSources(options, base, core, stops)
+    const http = await openHttpAndEnableControlApi(options, base, core, statsSources, stops)
     return {
       ports: { ...udp.ports, http: http.port, control: controlListener.port, health: healthListener.port },
       hosts: http.hosts,
       networkKey,
-      warnings,
+      warnings: statsSources.startupWarnings,
       whenServingAnnounces: replica.whenFirstServing,
       settings: () => store.settings,
       shortId: () => ownShortId(replica),
@@ -184,47 +186,35 @@ async function startReplicaThreadAndUdp(
   // UDP workers respond from the shared swarm table. Requests that change it wait for their Raft commit.
   const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers) })
   stops.push(() => udp.stop())
-  return { lists: accessFiles, control, main, replica, httpPort, store, shared, udp }
+  return { accessFiles, servingState: control, main, replica, httpPort, store, shared, udp }
 }
 
-/**
- * Starts periodic backups, metrics, status, probes and the once-per-second tick. Collects startup warnings.
- */
-function startBackupsAndStatusReporting(
+/** Starts periodic backups, and collects what status, metrics and probes report on. */
+function startBackupsAndCollectSources(
   options: ReplicaRunOptions,
-  base: BaseServices,
+  { controlListener, healthListener, networkKey }: BaseServices,
   core: ReplicaThreadAndUdp,
   stops: ComponentStopCallbacks,
-) {
-  const { overridableConfig, version, log } = options
-  const { config, sources } = overridableConfig
-  const { controlListener, healthListener, networkKey } = base
-  const { lists, control: sharedServingState, replica, store, udp } = core
-  const warnings = [
-    ...[networkKey, healthListener].flatMap((part) => part.warnings),
+): StatsSources {
+  const { config, sources } = options.overridableConfig
+  const { servingState, replica, store, udp } = core
+  const startupWarnings = [
+    ...networkKey.warnings,
+    ...healthListener.warnings,
     ...udpWarnings(config, udp),
     ...clusterSettingWarnings(config, sources, store),
   ]
-  const backups = startPeriodicBackups(config, replica, () => sharedServingState.state === SERVING, log)
+  const backups = startPeriodicBackups(config, replica, () => servingState.state === SERVING, options.log)
   stops.push(backups.stop)
-  const report = startStatusReporter({
+  return {
+    ...options,
+    ...core,
     config,
-    version,
-    store,
-    sharedServingState,
-    replica,
+    controlListener,
     backups,
-    udpCounters: udp.counters,
-    floodWarnings: udp.floodWarnings,
-    controlApiCounters: () => controlListener.controlServerCounters(),
-    log,
-    startupWarnings: warnings,
-    certificate: controlListener.tls?.certificate ?? null,
-    isDraining: () => controlListener.draining,
-    accessListErrors: lists.errorsByList,
-  })
-  stops.push(report.stop)
-  return { report, warnings }
+    startupWarnings,
+    peerTotals: createPeerTotalsScanner(store),
+  }
 }
 
 function allowsFaults({
@@ -240,19 +230,21 @@ async function openHttpAndEnableControlApi(
   { overridableConfig: { config }, log }: ReplicaRunOptions,
   { controlListener, tls }: BaseServices,
   { main, replica, httpPort, store, shared, udp }: ReplicaThreadAndUdp,
-  report: StatusReporter,
+  statsSources: StatsSources,
   stops: ComponentStopCallbacks,
 ) {
+  const report = startStatusReporter(statsSources)
+  stops.push(report.stop)
   const namedPeers = new NamedPeers()
   const shardOperations = createShardOperations(store, shared.shards.channels, report.status)
   // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
   const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
   const http = await openHttp(
-    { ...config, ...shared, ...report.httpStatusHandlers, ...limits, ...shardOperations, namedPeers },
+    { ...config, ...shared, ...report, ...limits, ...shardOperations, namedPeers },
     controlListener,
     replica,
   )
-  report.attachHttp(http, udp.ports.udp)
+  statsSources.http = http
   stops.push(() => http.stop())
 
   // Attach the running member, so that the control API serves all calls, not only status, drain and stop.
@@ -261,23 +253,9 @@ async function openHttpAndEnableControlApi(
   const stateEditor = createClusterStateEditor(store, replica.propose, redirect, () =>
     leaderRedirectMessage(replica),
   )
-  const top = () => topTalkersReportOf([...udp.topTalkers, shared.topTalkers], namedPeers, monotonicMs())
-  const { takeSnapshot, startBackup } = replica
-  const reporting = {
-    status: report.status,
-    ...report.httpStatusHandlers,
-    live: report.live,
-    topTalkers: top,
-  }
-  controlListener.attachMember({
-    ...reporting,
-    ...shardOperations,
-    stateEditor,
-    members: replica,
-    replica,
-    takeSnapshot,
-    streamBackup: startBackup,
-  })
+  const topTalkers = () =>
+    topTalkersReportOf([...udp.topTalkers, shared.topTalkers], namedPeers, monotonicMs())
+  controlListener.attachMember({ ...report, ...shardOperations, topTalkers, stateEditor, replica })
   if (isMultiReplica(config))
     stops.push(
       await startRecordingReplicas(config, { control: controlListener.port, http: http.port }, replica, log),

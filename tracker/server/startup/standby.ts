@@ -84,7 +84,7 @@ async function openStandbyHttp(
   const { config } = overridableConfig
   const replicaStatus = allocateSharedStateBuffer()
   new SharedReplicaState(replicaStatus).setState(STOPPING)
-  const { relay, permissionOf } = createControlRelay({ ...config, tls }, controlListener, async () => members)
+  const { relay, permissionOf } = createControlRelay(controlListener, async () => members)
   const http = await startHttp({
     ...config,
     ...httpLimitsOf(config),

@@ -10,16 +10,10 @@ import { createHttpCounters, HTTP_COUNTER_HELP } from '../../frontend/http/commo
 import { sumCounters, UDP_COUNTER_HELP } from '../../frontend/udp/socket/counters.ts'
 import { createWebCounts, WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
 import { COUNTER_HELP, COUNTER_NAMES } from '../../swarm/table/layout.ts'
-import {
-  createMetrics,
-  EVENT_LABELS_BY_METRIC,
-  METRICS,
-  type MetricSources,
-  type ReplicaStats,
-  snakeCase,
-} from './metrics.ts'
+import { createMetrics, EVENT_LABELS_BY_METRIC, METRICS, snakeCase } from './metrics.ts'
+import type { LocalStats, ReplicaStats } from './stats.ts'
 
-const SAMPLE_REPLICA_STATS: ReplicaStats = {
+const SAMPLE_REPLICA_STATS = {
   role: 'leader',
   term: 3,
   memberCount: 5,
@@ -36,13 +30,13 @@ const SAMPLE_REPLICA_STATS: ReplicaStats = {
   totalLogSyncSeconds: 0.25,
   diskFull: false,
   serving: true,
-}
+} as ReplicaStats
 
-const fakeMetricSources = (replicaStats: () => Promise<ReplicaStats>): MetricSources => ({
+const readLocalStats = (): LocalStats => ({
   version: '1.2.3',
-  announceIntervalSeconds: () => 1800,
-  shortIntervalsExhaustedSeconds: () => 0,
-  tableStats: () => ({
+  announceIntervalSeconds: 1800,
+  shortIntervalsExhaustedSeconds: 0,
+  tableStats: {
     torrentCount: 2,
     unseededTorrents: 1,
     torrentsCapacity: 100,
@@ -52,24 +46,22 @@ const fakeMetricSources = (replicaStats: () => Promise<ReplicaStats>): MetricSou
     ipv6PeerCapacity: 50,
     webTorrentPeerCount: 3,
     bytesInUse: 65536,
-    eventCountsByName: Object.fromEntries(COUNTER_NAMES.map((name) => [name, 1])),
-  }),
-  udpCounters: () => ({ ...sumCounters([]), badConnectionId: 5, pendingNow: 6 }),
-  httpCounters: () => ({
+    eventCountsByName: Object.fromEntries(COUNTER_NAMES.map((name) => [name, 1])) as never,
+  },
+  udpCounters: { ...sumCounters([]), badConnectionId: 5, pendingNow: 6 },
+  httpCounters: {
     ...createHttpCounters(),
     announces: 7,
     connectionsNow: 8,
     pendingNow: 0,
     waitingNow: 9,
-  }),
-  webSocketCounters: () => ({ ...createWebCounts(), offers: 13, socketsNow: 14 }),
-  controlApiCounters: () => ({ ...createControlCounters(), wrongTokens: 2 }),
+  },
+  webSocketCounters: { ...createWebCounts(), offers: 13, socketsNow: 14 },
+  controlApiCounters: { ...createControlCounters(), wrongTokens: 2 },
   certificate: { expiresAt: 1_800_000_000_000, error: 'truncated file' },
-  shardStats: () => ({ id: 1, slots: 512, pendingSlots: 16, frozenSlots: 8, readReplicas: 0 }),
-  droppedLogLineCount: () => 11,
-  accessListErrors: () => ({ allow: '', deny: 'no such file' }),
-  backupStats: () => ({ ageSeconds: 90, sizeBytes: 4096, failureCount: 2 }),
-  replicaStats,
+  shardStats: { id: 1, slots: 512, pendingSlots: 16, frozenSlots: 8, readReplicas: 0 } as never,
+  accessListErrors: { allow: '', networks: '', deny: 'no such file' },
+  backupStats: { ageSeconds: 90, sizeBytes: 4096, failureCount: 2 },
 })
 
 /** Parses the text format into a map from name and labels to value. */
@@ -85,7 +77,7 @@ function parseSamples(text: string): Map<string, number> {
 }
 
 test('every metric is exported under its name, also on a second scrape', async () => {
-  const metrics = createMetrics(fakeMetricSources(async () => SAMPLE_REPLICA_STATS))
+  const metrics = createMetrics(readLocalStats, async () => SAMPLE_REPLICA_STATS)
   try {
     await metrics.text()
     const found = parseSamples(await metrics.text())
@@ -120,7 +112,7 @@ test('every metric is exported under its name, also on a second scrape', async (
 })
 
 test('each event counter metric exports exactly its declared values of the `event` label', async () => {
-  const metrics = createMetrics(fakeMetricSources(async () => SAMPLE_REPLICA_STATS))
+  const metrics = createMetrics(readLocalStats, async () => SAMPLE_REPLICA_STATS)
   try {
     const found = [...parseSamples(await metrics.text()).keys()]
     for (const [name, events] of Object.entries(EVENT_LABELS_BY_METRIC)) {
@@ -133,7 +125,7 @@ test('each event counter metric exports exactly its declared values of the `even
 })
 
 test('if the replica thread does not respond, its Raft metrics are omitted and the others are still exported', async () => {
-  const metrics = createMetrics(fakeMetricSources(() => Promise.reject(new Error('silent'))))
+  const metrics = createMetrics(readLocalStats, () => Promise.reject(new Error('silent')))
   try {
     const found = parseSamples(await metrics.text())
     assert.equal(found.get('skep_torrents'), 2)

@@ -3,6 +3,7 @@
 // addresses, info_hashes or user agents.
 
 import { monitorEventLoopDelay } from 'node:perf_hooks'
+import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { PROCESS_METRICS } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
 import { CONTROL_COUNTER_HELP } from '../../admin/control/server.ts'
@@ -10,99 +11,11 @@ import { HTTP_COUNTER_HELP } from '../../frontend/http/common/counters.ts'
 import { UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'
 import { WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
 import { COUNTER_NAMES } from '../../swarm/table/layout.ts'
-import type { BackupStats } from '../backups/periodic.ts'
+import type { LocalStats, ReplicaStats } from './stats.ts'
 
-/** The replica's state, as last reported by its thread. */
-export type ReplicaStats = {
-  readonly role: string
-  readonly term: number
-  readonly memberCount: number
-  /** The replica's short ID (`--id`). */
-  readonly shortId: number
-  readonly commitIndex: number
-  readonly appliedIndex: number
-  readonly lastIndex: number
-  readonly snapshotIndex: number
-  readonly logBytes: number
-  /** Bytes exchanged with other members since startup, excluding TLS overhead. */
-  readonly memberTrafficBytes: { readonly sent: number; readonly received: number }
-  /** Number of replica loop iterations that wrote something, since startup. */
-  readonly busyLoopIterationCount: number
-  /** Number of synced writes to the Raft log since startup. */
-  readonly logSyncCount: number
-  readonly copiedDataDirRejectionCount: number
-  readonly totalLogSyncSeconds: number
-  readonly diskFull: boolean
-  /** True while the replica holds a read lease, which shows that it is up to date, and serves announces. */
-  readonly serving: boolean
-}
-
-export type TableStats = {
-  readonly torrentCount: number
-  /** Number of torrents that had leechers but no seeder in the last table scan. */
-  readonly unseededTorrents: number
-  readonly torrentsCapacity: number
-  readonly ipv4PeerCount: number
-  readonly ipv4PeerCapacity: number
-  readonly ipv6PeerCount: number
-  readonly ipv6PeerCapacity: number
-  /** Number of WebTorrent peers. They use the IPv6 peer capacity. */
-  readonly webTorrentPeerCount: number
-  readonly bytesInUse: number
-  /** How often each swarm table event has occurred, keyed by the event names in `COUNTER_NAMES`. */
-  readonly eventCountsByName: Record<string, number>
-}
-
-/**
- * State of an active certificate: its expiry in Unix milliseconds, and why its current files could not be
- * loaded ('' if they were).
- */
-export type CertificateState = { readonly expiresAt: number; readonly error: string }
-
-type ShardStats = Readonly<Record<'id' | 'slots' | 'pendingSlots' | 'frozenSlots' | 'readReplicas', number>>
-
-export type MetricSources = {
-  readonly version: string
-  readonly announceIntervalSeconds: () => number
-  readonly shortIntervalsExhaustedSeconds: () => number
-  readonly tableStats: () => TableStats
-  /** Returns the state of this replica's shard, or null if there are no other shards. */
-  readonly shardStats?: () => ShardStats | null
-  readonly udpCounters: () => Record<string, number>
-  readonly httpCounters: () => Record<string, number>
-  readonly webSocketCounters: () => Record<string, number>
-  readonly controlApiCounters: () => Record<string, number>
-  readonly certificate: CertificateState | null
-  /** Returns the number of log lines that could not be written since startup. */
-  readonly droppedLogLineCount: () => number
-  /** Returns the load error of each access list file (allow, deny, networks), or '' for one that loaded. */
-  readonly accessListErrors: () => Readonly<Record<string, string>>
-  /** Returns statistics of the periodic backups (`--backup-dir`), or null if they are disabled. */
-  readonly backupStats: () => BackupStats | null
-  /**
-   * Returns the replica thread's statistics. Rejects if the thread does not respond; its metrics are then
-   * omitted.
-   */
-  readonly replicaStats: () => Promise<ReplicaStats>
-}
-
-type MetricValues = {
-  readonly version: string
-  readonly announceIntervalSeconds: number
-  readonly shortIntervalsExhaustedSeconds: number
-  readonly uptimeSeconds: number
-  readonly tableStats: TableStats
-  readonly shardStats: ShardStats | null
-  readonly udpCounters: Record<string, number>
-  readonly httpCounters: Record<string, number>
-  readonly webSocketCounters: Record<string, number>
-  readonly controlApiCounters: Record<string, number>
-  readonly certificate: CertificateState | null
-  readonly droppedLogLineCount: number
-  readonly accessListErrors: Readonly<Record<string, string>>
-  readonly backupStats: BackupStats | null
+type MetricValues = LocalStats & {
   readonly replicaStats: ReplicaStats | null
-  readonly memory: NodeJS.MemoryUsage
+
   /**
    * The main thread's event loop delay since the last scrape, in seconds: median, 99th percentile and
    * maximum.
@@ -147,9 +60,9 @@ const eventCountersWithoutGauges = (counts: Record<string, number>): Record<stri
 
 const counterValuesByProtocol = (
   { udpCounters, httpCounters, webSocketCounters }: MetricValues,
-  counterName: string,
+  counterName: 'pendingNow' | 'waitingNow',
 ): Record<string, number> => ({
-  udp: udpCounters[counterName] ?? 0,
+  udp: udpCounters[counterName],
   http: httpCounters[counterName] ?? 0,
   websocket: webSocketCounters[counterName] ?? 0,
 })
@@ -169,7 +82,7 @@ const metricReaderOfReplicaStats =
 
 export const METRICS: readonly Metric[] = [
   defineGauge('skep_info', 'Always 1; the label holds the version', (f) => ({ [f.version]: 1 }), 'version'),
-  defineGauge('skep_uptime_seconds', 'Seconds since the process started', (f) => f.uptimeSeconds),
+  defineGauge('skep_uptime_seconds', 'Seconds since the process started', () => Math.round(process.uptime())),
   defineGauge(
     'skep_announce_interval_seconds',
     'Current announce interval, before jitter',
@@ -374,7 +287,7 @@ export const METRICS: readonly Metric[] = [
   defineCounter(
     'skep_lost_log_lines_total',
     'Log lines dropped because the reader was gone or slow, or the disk was full',
-    (f) => f.droppedLogLineCount,
+    () => STANDARD_OUTPUT.droppedLines,
   ),
   defineGauge(
     'skep_event_loop_delay_seconds',
@@ -389,7 +302,7 @@ export const METRICS: readonly Metric[] = [
   defineGauge(
     'nodejs_heap_size_used_bytes',
     'JavaScript heap in use by the main thread',
-    (f) => f.memory.heapUsed,
+    () => process.memoryUsage().heapUsed,
   ),
   ...PROCESS_METRICS,
   ...(
@@ -410,7 +323,10 @@ export const METRICS: readonly Metric[] = [
 ]
 
 /** Creates the metrics. `text` renders /metrics, and `stop` ends the event loop monitoring. */
-export function createMetrics(sources: MetricSources): { text(): Promise<string>; stop(): void } {
+export function createMetrics(
+  readLocalStats: () => LocalStats,
+  readReplicaStats: () => Promise<ReplicaStats>,
+): { text(): Promise<string>; stop(): void } {
   const registry = new Registry()
   const delay = monitorEventLoopDelay({ resolution: 20 })
   let isStopped = false
@@ -428,24 +344,11 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
   })
   return {
     async text() {
-      const replicaStats = await sources.replicaStats().catch(() => null)
+      // If the replica thread does not respond, its metrics are omitted.
+      const replicaStats = await readReplicaStats().catch(() => null)
       const values: MetricValues = {
-        version: sources.version,
-        announceIntervalSeconds: sources.announceIntervalSeconds(),
-        shortIntervalsExhaustedSeconds: sources.shortIntervalsExhaustedSeconds(),
-        uptimeSeconds: Math.round(process.uptime()),
-        tableStats: sources.tableStats(),
-        shardStats: sources.shardStats?.() ?? null,
-        udpCounters: sources.udpCounters(),
-        httpCounters: sources.httpCounters(),
-        webSocketCounters: sources.webSocketCounters(),
-        controlApiCounters: sources.controlApiCounters(),
-        certificate: sources.certificate,
-        droppedLogLineCount: sources.droppedLogLineCount(),
-        accessListErrors: sources.accessListErrors(),
-        backupStats: sources.backupStats(),
+        ...readLocalStats(),
         replicaStats,
-        memory: process.memoryUsage(),
         eventLoopDelaySeconds: {
           p50: delaySampleToSeconds(delay.percentile(50)),
           p99: delaySampleToSeconds(delay.percentile(99)),

@@ -1,7 +1,7 @@
 // Formats and logs warnings about rejected replica-to-replica connections, with suggested fixes.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { ReplicaStatus } from '../../replica/thread/common/messages.ts'
+import type { ReplicaStatus } from '../../replica/thread/status.ts'
 import type { RejectedConnectionRecord } from '../../replica/transport/frames/types.ts'
 import { monotonicMs } from '../../threads/state.ts'
 

@@ -4,17 +4,22 @@
 
 import { statfs } from 'node:fs/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
+import type { Logger } from '@skep/cli/log.ts'
 import {
   type MemberSchema,
   Role,
   State,
   type TransferSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { toSettingsMessage } from '../../admin/control/settings.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
+import type { UdpWorkers } from '../../frontend/udp/start.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
-import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { MemberStatus, ReplicaStatus } from '../../replica/thread/status.ts'
 import { localShardStatusOf } from '../../shard/api/admin.ts'
 import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.ts'
@@ -23,67 +28,46 @@ import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING, type SharedReplicaState, STARTING, STOPPING } from '../../threads/state.ts'
 import type { PeriodicBackups } from '../backups/periodic.ts'
-import type { CertificateState, MetricSources, ReplicaStats, TableStats } from './metrics.ts'
+import type { OpenControlListener } from '../listeners/control-listener.ts'
+import type { HttpPort } from '../listeners/http.ts'
 import { rejectedConnectionWarnings } from './rejected-connections.ts'
 import type { PeerTotalsScanner } from './table-scan.ts'
+import type { Ticker } from './tick.ts'
 
+/** The parts of a running replica that statistics and probes read. */
 export type StatsSources = {
-  readonly name: string
+  readonly config: TrackerConfig
   readonly version: string
-  readonly dataDir: string
+  readonly log: Logger
   readonly store: Store
-  readonly sharedServingState: SharedReplicaState
+  readonly servingState: SharedReplicaState
   readonly peerTotals: PeerTotalsScanner
-  readonly status: () => Promise<ReplicaStatus>
-  readonly udpCounters: () => Readonly<Record<string, number>>
-  readonly httpCounters: () => Readonly<Record<string, number>>
-  /** Returns the WebSocket front end's counters. */
-  readonly webSocketCounters: () => Readonly<Record<string, number>>
-  readonly controlApiCounters: () => Readonly<Record<string, number>>
-  /** Null without TLS. */
-  readonly certificate: CertificateState | null
-  /** Returns the result of the readiness probe. */
-  readonly checkReadiness: () => { readonly ok: boolean; readonly reason: string }
-  /** Returns smoothed responses per second. */
-  readonly responsesPerSecond: () => number
+  readonly replica: ReplicaHandle
+  readonly udp: UdpWorkers
+  /** Absent until the HTTP port is open, which needs the probes first. */
+  http?: HttpPort
+  readonly controlListener: OpenControlListener
+  readonly accessFiles: AccessFileWatchers
+  readonly backups: PeriodicBackups
   /** Warnings about the configuration and the host, collected once at startup. */
   readonly startupWarnings: readonly string[]
-  /** Returns the load error of each access list file (allow, deny, networks), or '' for one that loaded. */
-  readonly accessListErrors: () => Readonly<Record<string, string>>
-  /** State of the periodic backups (`--backup-dir`). */
-  readonly backups: Pick<PeriodicBackups, 'stats' | 'lastFailureMessage'>
-  /** Returns warnings about flooding networks. They appear only in Status, which requires a token. */
-  readonly floodWarnings: () => string[]
 }
 
-/** Returns the number of responses since startup, across all front ends. */
-export const responseCountOf = (sources: CounterSources): number =>
-  (sources.udpCounters().responses ?? 0) +
-  (sources.httpCounters().responses ?? 0) +
-  (sources.webSocketCounters().responses ?? 0)
+/** Returns the sum of a counter of the UDP and HTTP front ends. */
+export const udpAndHttpCount = ({ udp, http }: StatsSources, name: UdpCounter): number =>
+  udp.counters()[name] + (http?.counters()[name] ?? 0)
 
-type CounterSources = Pick<StatsSources, 'udpCounters' | 'httpCounters' | 'webSocketCounters'>
-
-const announceCountOf = (sources: CounterSources): number =>
-  (sources.udpCounters().announces ?? 0) +
-  (sources.httpCounters().announces ?? 0) +
-  (sources.webSocketCounters().announces ?? 0)
-
-/** Returns the number of announces from non-public addresses: private, loopback, link-local or unroutable. */
-const privateIpAnnounceCountOf = (sources: CounterSources): number =>
-  (sources.udpCounters().privateAnnounces ?? 0) + (sources.httpCounters().privateAnnounces ?? 0)
-
-/** Returns the number of announces rejected for their source address. */
-export const addressRejectionCountOf = (sources: CounterSources): number =>
-  (sources.udpCounters().refusedAddress ?? 0) + (sources.httpCounters().refusedAddress ?? 0)
+/** Returns the sum of a counter of all front ends. */
+export const totalCount = (sources: StatsSources, name: UdpCounter): number =>
+  udpAndHttpCount(sources, name) + (sources.http?.webSocketCounters()[name] ?? 0)
 
 /** Returns the JSON body of /stats. */
-export async function statsJsonOf(sources: StatsSources): Promise<object> {
-  const { store, sharedServingState, peerTotals } = sources
-  const status = await sources.status()
+export async function statsJsonOf(sources: StatsSources, ticker: Ticker): Promise<object> {
+  const { store, servingState, peerTotals } = sources
+  const status = await sources.replica.status()
   const table = tableStatsOf(sources)
   return {
-    name: sources.name,
+    name: sources.config.name,
     id: shortIdOfMember(status, status.id),
     version: sources.version,
     uptimeSeconds: Math.round(process.uptime()),
@@ -98,9 +82,9 @@ export async function statsJsonOf(sources: StatsSources): Promise<object> {
     browsers: table.webTorrentPeerCount,
     seeders: peerTotals.seeders,
     leechers: peerTotals.leechers,
-    responses: responseCountOf(sources),
-    responsesPerSecond: Math.round(sources.responsesPerSecond() * 10) / 10,
-    intervalSeconds: sharedServingState.intervalSeconds,
+    responses: totalCount(sources, 'responses'),
+    responsesPerSecond: Math.round(ticker.responsesPerSecond() * 10) / 10,
+    intervalSeconds: servingState.intervalSeconds,
     passkeys: store.settings.passkeys,
     capacity: {
       torrents: table.torrentsCapacity,
@@ -117,9 +101,9 @@ export async function statsJsonOf(sources: StatsSources): Promise<object> {
     diskFull: status.diskFull,
     warnings: warningsOf(sources, status),
     events: store.readAllCounters(),
-    udp: sources.udpCounters(),
-    http: sources.httpCounters(),
-    webSocket: sources.webSocketCounters(),
+    udp: sources.udp.counters(),
+    http: sources.http?.counters(),
+    webSocket: sources.http?.webSocketCounters(),
   }
 }
 
@@ -141,18 +125,18 @@ const PROTO_ROLE_BY_NAME = {
 }
 
 /** Returns the control API's Status response. */
-export async function statusMessageOf(sources: StatsSources): Promise<StatusMessage> {
-  const { store, sharedServingState } = sources
-  const status = await sources.status()
+export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Promise<StatusMessage> {
+  const { store, servingState } = sources
+  const status = await sources.replica.status()
   const table = tableStatsOf(sources)
-  const disk = await statfs(sources.dataDir).catch(() => null)
-  const ready = sources.checkReadiness()
+  const disk = await statfs(sources.config.dataDir).catch(() => null)
+  const ready = ticker.checkReadiness()
   const leader = status.members.find((m) => m.id === status.leaderId)
   return {
-    name: sources.name,
+    name: sources.config.name,
     version: sources.version,
     uptimeSeconds: process.uptime(),
-    state: protobufServingStateOf(sharedServingState.state),
+    state: protobufServingStateOf(servingState.state),
     passkeys: toSettingsMessage(store.settings).passkeys,
     raft: {
       clusterId: status.clusterId,
@@ -200,16 +184,20 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       freeBytes: disk === null ? 0n : BigInt(disk.bavail) * BigInt(disk.bsize),
     },
     load: {
-      responses: BigInt(responseCountOf(sources)),
-      responsesPerSecond: sources.responsesPerSecond(),
-      intervalSeconds: sharedServingState.intervalSeconds,
-      announces: BigInt(announceCountOf(sources)),
-      announcesPrivate: BigInt(privateIpAnnounceCountOf(sources)),
+      responses: BigInt(totalCount(sources, 'responses')),
+      responsesPerSecond: ticker.responsesPerSecond(),
+      intervalSeconds: servingState.intervalSeconds,
+      announces: BigInt(totalCount(sources, 'announces')),
+      announcesPrivate: BigInt(udpAndHttpCount(sources, 'privateAnnounces')),
       ...commitStatsOf(status),
     },
     ready: ready.ok,
     notReady: ready.ok ? '' : ready.reason,
-    warnings: [...warningsOf(sources, status), ...sources.floodWarnings()],
+    warnings: [
+      ...warningsOf(sources, status),
+      ...sources.udp.floodWarnings(),
+      ...(sources.http?.warnings() ?? []),
+    ],
   }
 }
 
@@ -251,40 +239,49 @@ const snapshotTransferMessageOf = (t: TransferStatus): MessageInitShape<typeof T
   ...(t.secondsLeft !== null && { secondsLeft: t.secondsLeft }),
 })
 
-function tableStatsOf({ store, peerTotals }: StatsSources): TableStats {
+function tableStatsOf({ store, peerTotals }: StatsSources) {
   const { limits } = store.buffers
   return {
     torrentCount: store.torrentCount,
+    /** Number of torrents that had leechers but no seeder in the last table scan. */
     unseededTorrents: peerTotals.unseededTorrents,
     torrentsCapacity: limits.torrents,
     ipv4PeerCount: store.peers4.storedPeerOrTagCount,
     ipv4PeerCapacity: limits.pages4 * UNITS_PER_PAGE,
     ipv6PeerCount: store.peers6.storedPeerOrTagCount - store.webPeerCount,
     ipv6PeerCapacity: limits.pages6 * UNITS_PER_PAGE,
+    /** Number of WebTorrent peers. They use the IPv6 peer capacity. */
     webTorrentPeerCount: store.webPeerCount,
     bytesInUse: store.bytesInUse,
+    /** How often each swarm table event has occurred, keyed by the event names in `COUNTER_NAMES`. */
     eventCountsByName: store.readAllCounters(),
   }
 }
 
-export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
-  version: sources.version,
-  announceIntervalSeconds: () => sources.sharedServingState.intervalSeconds,
-  shortIntervalsExhaustedSeconds: () => sources.sharedServingState.budgetExhaustedSeconds,
-  tableStats: () => tableStatsOf(sources),
-  shardStats: () => localShardStatusOf(new ShardRoutes(sources.store)).shard ?? null,
-  udpCounters: sources.udpCounters,
-  httpCounters: sources.httpCounters,
-  webSocketCounters: sources.webSocketCounters,
-  controlApiCounters: sources.controlApiCounters,
-  certificate: sources.certificate,
-  droppedLogLineCount: () => STANDARD_OUTPUT.droppedLines,
-  accessListErrors: sources.accessListErrors,
-  backupStats: sources.backups.stats,
-  replicaStats: async () => replicaStatsOf(await sources.status()),
-})
+export type LocalStats = ReturnType<typeof localStatsOf>
+export type ReplicaStats = ReturnType<typeof replicaStatsOf>
 
-const replicaStatsOf = (status: ReplicaStatus): ReplicaStats => ({
+/** Returns the values of the metrics that do not come from the replica thread. */
+export function localStatsOf(sources: StatsSources) {
+  const { version, store, servingState, udp, http, controlListener, accessFiles, backups } = sources
+  const certificate = controlListener.tls?.certificate
+  return {
+    version,
+    announceIntervalSeconds: servingState.intervalSeconds,
+    shortIntervalsExhaustedSeconds: servingState.budgetExhaustedSeconds,
+    tableStats: tableStatsOf(sources),
+    shardStats: localShardStatusOf(new ShardRoutes(store)).shard,
+    udpCounters: udp.counters(),
+    httpCounters: http?.counters() ?? {},
+    webSocketCounters: http?.webSocketCounters() ?? {},
+    controlApiCounters: controlListener.controlServerCounters(),
+    certificate: certificate ? { expiresAt: certificate.expiresAt, error: certificate.error } : null,
+    accessListErrors: accessFiles.errorsByList(),
+    backupStats: backups.stats(),
+  }
+}
+
+export const replicaStatsOf = (status: ReplicaStatus) => ({
   ...status,
   memberCount: status.members.length,
   shortId: shortIdOfMember(status, status.id),
@@ -292,13 +289,12 @@ const replicaStatsOf = (status: ReplicaStatus): ReplicaStats => ({
     sent: status.members.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
     received: status.members.reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
   },
-  totalLogSyncSeconds: status.logSyncDurationsMs.sumMs / 1000,
 })
 
 function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   const warnings = [
     ...sources.startupWarnings,
-    ...[...Object.values(sources.accessListErrors()), sources.backups.lastFailureMessage()].filter(
+    ...[...Object.values(sources.accessFiles.errorsByList()), sources.backups.lastFailureMessage()].filter(
       (error) => error !== '',
     ),
   ]

@@ -6,22 +6,16 @@ import { randomBytes } from 'node:crypto'
 import type { Logger } from '@skep/cli/log.ts'
 import type { ProbeResult } from '../../frontend/http/health/health.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../ratelimit/lonely-peers.ts'
-import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
-import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { MemberStatus, ReplicaStatus } from '../../replica/thread/status.ts'
 import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, connectionIdKeyEntry } from '../../swarm/entries/entry.ts'
 import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { monotonicMs, type SharedReplicaState } from '../../threads/state.ts'
-import {
-  type AnnounceIntervalLimits,
-  initialIntervalState,
-  nextIntervalState,
-  TARGET_RESPONSE_RATE,
-} from './interval.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import { initialIntervalState, nextIntervalState, TARGET_RESPONSE_RATE } from './interval.ts'
 import { createRejectedReplicaWarner } from './rejected-connections.ts'
-import type { PeerTotalsScanner } from './table-scan.ts'
+import { type StatsSources, totalCount, udpAndHttpCount } from './stats.ts'
 
 const SECOND_MS = 1000
 /**
@@ -61,21 +55,6 @@ export function readinessGraceMsOf(
     : Math.min(silentMs, READY_WITHOUT_LEASE_GRACE_MS)
 }
 
-export type TickerOptions = {
-  readonly keepaliveMs: number
-  readonly log: Logger
-  readonly store: Store
-  readonly sharedServingState: SharedReplicaState
-  readonly peerTotals: PeerTotalsScanner
-  readonly replica: Pick<ReplicaHandle, 'status' | 'propose' | 'removalReason' | 'copyRejectionReason'>
-  /** Returns the number of responses since startup, across all front ends. */
-  readonly responseCount: () => number
-  readonly isDraining: () => boolean
-  /** Returns the number of announces rejected for their source address since startup. */
-  readonly addressRejectionCount: () => number
-  readonly accessListErrors: () => Readonly<Record<string, string>>
-}
-
 export type Ticker = {
   /** Returns responses per second, smoothed over a few seconds for display. */
   responsesPerSecond(): number
@@ -96,16 +75,13 @@ const BAD_SOURCE_IP_WARNING_INTERVAL_MS = 60_000
  * Returns a function that periodically warns while announces are rejected for their address. The affected
  * clients have no way to tell the operator.
  */
-function createAddressRejectionWarner({
-  addressRejectionCount,
-  log,
-}: Pick<TickerOptions, 'addressRejectionCount' | 'log'>): (nowMs: number) => void {
+function createAddressRejectionWarner(sources: StatsSources): (nowMs: number) => void {
   let lastWarning = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
   return (nowMs) => {
-    const refused = addressRejectionCount()
+    const refused = udpAndHttpCount(sources, 'refusedAddress')
     if (refused === lastWarning.refused || nowMs - lastWarning.atMs < BAD_SOURCE_IP_WARNING_INTERVAL_MS)
       return
-    log.warn(
+    sources.log.warn(
       { refused: refused - lastWarning.refused },
       'announces were rejected because of their source address; see the allow-private-ips setting (skep ctl settings)',
     )
@@ -118,45 +94,44 @@ const notReadyReason = (lastServingAtMs: number): string =>
     ? 'starting: reading the Raft log'
     : 'no lease: announces are waiting for a leader'
 
-const refillShortIntervalBudget = ({ sharedServingState }: TickerOptions): void =>
-  sharedServingState.refillShortIntervalBudget(Math.ceil(TARGET_RESPONSE_RATE * SHORT_INTERVAL_LOAD_FRACTION))
+const refillShortIntervalBudget = ({ servingState }: StatsSources): void =>
+  servingState.refillShortIntervalBudget(Math.ceil(TARGET_RESPONSE_RATE * SHORT_INTERVAL_LOAD_FRACTION))
 
-const readinessNotes = ({ accessListErrors, store }: TickerOptions): string =>
-  [...Object.values(accessListErrors()).filter((error) => error !== ''), ...tableNearlyFullNotes(store)].join(
-    '; ',
-  )
+const readinessNotes = ({ accessFiles, store }: StatsSources): string =>
+  [
+    ...Object.values(accessFiles.errorsByList()).filter((error) => error !== ''),
+    ...tableNearlyFullNotes(store),
+  ].join('; ')
 
-export function startTicker(options: TickerOptions): Ticker {
-  const { sharedServingState, store, replica } = options
-  const limits = (): AnnounceIntervalLimits => ({
-    ...store.settings,
-  })
-  let interval = initialIntervalState({ ...limits(), intervalSeconds: sharedServingState.intervalSeconds })
+export function startTicker(sources: StatsSources): Ticker {
+  const { servingState, store, replica } = sources
+
+  let interval = initialIntervalState({ ...store.settings, intervalSeconds: servingState.intervalSeconds })
   let previous = { responseCount: 0, atMs: monotonicMs() }
   let rate = 0
   let lastServingAtMs = Number.NEGATIVE_INFINITY
   let lastResponseMs = monotonicMs()
   let statusPending = false
   let readyGraceMs = READY_WITHOUT_LEASE_GRACE_MS
-  const warnOfCopies = createDuplicateMemberWarner(options.log)
-  const warnOfRejectedPeers = createRejectedReplicaWarner(options.log)
+  const warnOfCopies = createDuplicateMemberWarner(sources.log)
+  const warnOfRejectedPeers = createRejectedReplicaWarner(sources.log)
   let ticks = 0
-  const warnOfRejections = createAddressRejectionWarner(options)
+  const warnOfRejections = createAddressRejectionWarner(sources)
 
   const tick = (): void => {
     const now = monotonicMs()
     const elapsed = (now - previous.atMs) / SECOND_MS
-    const responses = options.responseCount() - previous.responseCount
+    const responses = totalCount(sources, 'responses') - previous.responseCount
     previous = { responseCount: previous.responseCount + responses, atMs: now }
     rate += (responses / Math.max(elapsed, 0.001) - rate) * Math.min(1, elapsed / 5)
-    if (sharedServingState.canServeReads(now)) {
+    if (servingState.canServeReads(now)) {
       lastServingAtMs = now
       // The interval settings come from the Raft log, so they are valid only after the log has been replayed.
-      interval = nextIntervalState(interval, responses, elapsed, limits())
-      sharedServingState.setAnnounceIntervalSeconds(Math.round(interval.intervalSeconds))
+      interval = nextIntervalState(interval, responses, elapsed, store.settings)
+      servingState.setAnnounceIntervalSeconds(Math.round(interval.intervalSeconds))
     }
-    refillShortIntervalBudget(options)
-    options.peerTotals.scanNextSlice()
+    refillShortIntervalBudget(sources)
+    sources.peerTotals.scanNextSlice()
     warnOfRejections(now)
     if (!statusPending) {
       statusPending = true
@@ -164,17 +139,13 @@ export function startTicker(options: TickerOptions): Ticker {
         (status) => {
           statusPending = false
           lastResponseMs = monotonicMs()
-          readyGraceMs = readinessGraceMsOf(status.members, options.keepaliveMs)
+          readyGraceMs = readinessGraceMsOf(status.members, sources.config.keepaliveMs)
           warnOfCopies(status)
           warnOfRejectedPeers(status)
           if (status.role !== 'leader') return
-          if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0) void rotateConnectionIdKeyIfExpired(options)
-          if (status.nextClusterVersionUpgrade.targetVersion > 0)
-            void raiseClusterVersion(
-              options,
-              status.clusterVersion,
-              status.nextClusterVersionUpgrade.targetVersion,
-            )
+          if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0) void rotateConnectionIdKeyIfExpired(sources)
+          const { targetVersion } = status.nextClusterVersionUpgrade
+          if (targetVersion > 0) void raiseClusterVersion(sources, status.clusterVersion, targetVersion)
         },
         () => {}, // The replica thread has exited. Its `failed` promise reports why.
       )
@@ -182,18 +153,19 @@ export function startTicker(options: TickerOptions): Ticker {
   }
 
   const timer = setInterval(tick, SECOND_MS)
-  refillShortIntervalBudget(options)
-  const shardRoutes = new ShardRoutes(options.store)
+  refillShortIntervalBudget(sources)
+  const shardRoutes = new ShardRoutes(sources.store)
   return {
     responsesPerSecond: () => rate,
     checkReadiness() {
       const now = monotonicMs()
-      if (sharedServingState.canServeReads(now)) lastServingAtMs = now
-      if (options.isDraining()) return { ok: false, reason: 'draining: still serving, but about to stop' }
+      if (servingState.canServeReads(now)) lastServingAtMs = now
+      if (sources.controlListener.draining)
+        return { ok: false, reason: 'draining: still serving, but about to stop' }
       if (replica.removalReason() !== '') return { ok: false, reason: replica.removalReason() }
       if (shardRoutes.unavailableReason !== '') return { ok: false, reason: shardRoutes.unavailableReason }
       if (now - lastServingAtMs < readyGraceMs)
-        return { ok: true, reason: 'serving', note: readinessNotes(options) }
+        return { ok: true, reason: 'serving', note: readinessNotes(sources) }
       return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
     },
     checkLiveness() {
@@ -224,9 +196,7 @@ export const isConnectionIdKeyExpired = (store: Store): boolean =>
   store.sharedTimeMs - store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! * CONNECTION_ID_WINDOW_MS >=
   CONNECTION_ID_KEY_MAX_AGE_MS
 
-type ProposalDependencies = Pick<TickerOptions, 'store' | 'replica' | 'log'>
-
-async function rotateConnectionIdKeyIfExpired({ store, replica, log }: ProposalDependencies): Promise<void> {
+async function rotateConnectionIdKeyIfExpired({ store, replica, log }: StatsSources): Promise<void> {
   if (!isConnectionIdKeyExpired(store)) return
   const key = new Int32Array(new Uint8Array(randomBytes(8)).buffer)
   const outcome = await replica.propose(connectionIdKeyEntry([key[0]!, key[1]!])).catch(() => 'unknown')
@@ -237,11 +207,7 @@ async function rotateConnectionIdKeyIfExpired({ store, replica, log }: ProposalD
  * Proposes raising the cluster version, which enables newer log formats. Called every second until it
  * commits.
  */
-async function raiseClusterVersion(
-  { replica, log }: ProposalDependencies,
-  from: number,
-  to: number,
-): Promise<void> {
+async function raiseClusterVersion({ replica, log }: StatsSources, from: number, to: number): Promise<void> {
   const outcome = await replica.propose(clusterVersionEntry(to)).catch(() => 'unknown')
   if (outcome === 'committed')
     log.info(

@@ -10,9 +10,8 @@ import {
   rejectionIfRunningFromCopy,
 } from '../../replica/directory/incarnations.ts'
 import { MembersMachine } from '../../replica/directory/members-machine.ts'
-import { newEventLoopStats, runEventLoop } from '../../replica/event-loop.ts'
-import type { LogStore } from '../../replica/log/log.ts'
-import { LogWriteFailed } from '../../replica/log/log.ts'
+import { runEventLoop } from '../../replica/event-loop.ts'
+import { type LogStore, LogWriteFailed } from '../../replica/log/log.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { Member as ReplicaMember } from '../../replica/member.ts'
 import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
@@ -245,7 +244,7 @@ class SimulatedMember implements SimulatedMemberProcess {
     this.attachNetwork(identity, log, member)
     network.setDirectory(members.directory, identity.memberId)
     this.scheduleCommitTimeoutCheck(0)
-    await runEventLoop(this.eventLoopOptions(log, member), newEventLoopStats()).catch((error: unknown) =>
+    await runEventLoop(this.eventLoopOptions(log, member), { totalSyncMs: 0 }).catch((error: unknown) =>
       this.persistCopyRejectionAndThrow(error, log),
     )
     await this.finishShutdown(log, member)

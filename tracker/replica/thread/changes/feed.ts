@@ -92,9 +92,6 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   committedBatchCount = 0
   commitLatencySumMs = 0
   batchedChangeCount = 0
-  batchedPeerRefreshCount = 0
-  rejectedChangeCount = 0
-  timedOutChangeCount = 0
 
   constructor(options: RingFeedOptions) {
     this.options = options
@@ -152,8 +149,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     // Add peer refreshes to the batch first. Reading removes them from their ring, so they must all fit.
     frontEndRings.forEach(({ peerRefreshRing }, producer) => {
       const taken = peerRefreshRing.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_FRONT_END)
-      if (taken > 0)
-        this.batchedPeerRefreshCount += batchWriter.addRefreshes(producer, this.refreshBuffer, taken)
+      if (taken > 0) batchWriter.addRefreshes(producer, this.refreshBuffer, taken)
     })
     // Start with a different front end each time, so that none starves when batches are full.
     let oldestChangeAtMs = Math.min(nowMs, this.publicationQueue.queuedSinceMs)
@@ -229,11 +225,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   }
 
   reportOutcome(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
-    if (!content.wasResultReported) {
-      const changes = this.queueCommitResultsForBatch(content, COMMIT_RESULT_CODES[outcome])
-      if (outcome === 'refused') this.rejectedChangeCount += changes
-      if (outcome === 'unknown') this.timedOutChangeCount += changes
-    }
+    if (!content.wasResultReported) this.queueCommitResultsForBatch(content, COMMIT_RESULT_CODES[outcome])
     content.wasResultReported = true
     // A batch with an unknown outcome may still commit. Keep it, so that the outcome of its changes is not
     // reported a second time.
@@ -251,7 +243,6 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
       }
       while (p.peerRefreshRing.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
     })
-    this.rejectedChangeCount += changes
     return changes
   }
 
@@ -266,7 +257,6 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
       changeRing.markRecordsRead(count)
       changes += count
     })
-    this.timedOutChangeCount += changes
     return changes
   }
 
@@ -302,13 +292,9 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     return this.options.lastAppliedBatchOf(member)
   }
 
-  private queueCommitResultsForBatch(content: PendingRingBatch, outcome: ChangeCommitResult): number {
-    let changes = 0
-    for (const { frontEndIndex, firstSequenceNumber, changeCount } of content.changeRanges) {
+  private queueCommitResultsForBatch(content: PendingRingBatch, outcome: ChangeCommitResult): void {
+    for (const { frontEndIndex, firstSequenceNumber, changeCount } of content.changeRanges)
       this.queueCommitResult(frontEndIndex, firstSequenceNumber, changeCount, outcome)
-      changes += changeCount
-    }
-    return changes
   }
 
   private queueCommitResult(
