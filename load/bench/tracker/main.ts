@@ -1,7 +1,7 @@
 // Entry point of `npm run bench -- tracker`.
 
 import { runBenchmarks } from '../runner.ts'
-import { FLOOD_SCENARIOS } from './flood/scenarios.ts'
+import { FLOOD_SCENARIOS } from './flood.ts'
 import { FORGED_PASSKEYS } from './forged-passkeys.ts'
 import { HTTP_SCENARIOS } from './http.ts'
 import { PASSKEY_THROUGHPUT } from './passkeys.ts'

@@ -1,17 +1,17 @@
 // Many loopback addresses that send BEP 15 requests through one socket, each with its own connection ID.
 
 import { ANNOUNCE, CONNECT } from '@skep/wire/tracker/udp-tracker.ts'
-import type { PeerPopulation } from '../../../generator/model.ts'
-import { writeAnnounce, writeConnect, writeScrape, writeScrapeHash } from '../../../generator/requests.ts'
-import { SEGMENT_BYTES } from '../../../generator/sockets.ts'
-import { read32 } from '../../../generator/verify.ts'
-import type { RunningServer } from '../servers.ts'
+import type { PeerPopulation } from '../../generator/model.ts'
+import { writeAnnounce, writeConnect, writeScrape, writeScrapeHash } from '../../generator/requests.ts'
+import { SEGMENT_BYTES } from '../../generator/sockets.ts'
+import { read32 } from '../../generator/verify.ts'
 import {
   MAX_BATCH_DATAGRAMS,
   MultiSourceSocket,
   RECEIVE_SLOT_BYTES,
   SEND_SLOT_BYTES,
 } from './multi-source-socket.ts'
+import type { RunningServer } from './servers.ts'
 
 const SOURCE_LAYOUT = { addressCount: 1, socketCount: 1 }
 const HEADER_BYTES = 16

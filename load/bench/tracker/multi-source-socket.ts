@@ -2,7 +2,7 @@
 // source address with IP_PKTINFO (ip(7)), and all responses return to this socket. It works only on Linux,
 // with a target on loopback.
 
-import { loadSystemCalls, type SystemCalls } from '../../../generator/mmsg.ts'
+import { loadSystemCalls, type SystemCalls } from '../../generator/mmsg.ts'
 
 const AF_INET = 2
 const SOCK_DGRAM = 2

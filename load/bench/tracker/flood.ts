@@ -4,13 +4,13 @@
 import { join } from 'node:path'
 import { logTail, startProgram } from '@skep/testing/harness/processes.ts'
 import { EVENT_NONE, EVENT_STARTED } from '@skep/wire/tracker/udp-tracker.ts'
-import { seededRandom } from '../../../generator/random.ts'
-import type { Sample } from '../../report.ts'
-import type { Scenario } from '../../runner.ts'
-import { type Protocol, type RunningServer, serversFor, startServer } from '../servers.ts'
-import { udpTraffic } from '../udp.ts'
-import { LegitimateClients } from './clients.ts'
-import { type AddressRange, Sources } from './sources.ts'
+import { seededRandom } from '../../generator/random.ts'
+import type { Sample } from '../report.ts'
+import type { Scenario } from '../runner.ts'
+import { LegitimateClients } from './flood-clients.ts'
+import { type AddressRange, Sources } from './flood-sources.ts'
+import { type Protocol, type RunningServer, serversFor, startServer } from './servers.ts'
+import { udpTraffic } from './udp.ts'
 
 /** Total load as a fraction of the measured capacity. */
 const LOAD_FRACTION = 0.6
@@ -72,7 +72,7 @@ const udpFlood =
 
 /** One request is as large as ten announces, so this flood has the rate of the legitimate clients. */
 const httpFlood: Flood = async ({ port, rate, clients, folder }, seconds) => {
-  const command = [process.execPath, join(import.meta.dirname, 'http.ts'), String(port), String(rate)]
+  const command = [process.execPath, join(import.meta.dirname, 'flood-http.ts'), String(port), String(rate)]
   const program = startProgram(command, { log: join(folder, 'flood.log'), detached: false })
   const sample = clients.measure(rate, seconds)
   await program.stop()

@@ -2,7 +2,7 @@
 // generator's timing. Each of 1,000 addresses has one connection with one request in flight. On SIGTERM it
 // prints the number of responses.
 //
-// Usage: `node http.ts PORT REQUESTS_PER_SECOND`
+// Usage: `node flood-http.ts PORT REQUESTS_PER_SECOND`
 
 import { connect, type Socket } from 'node:net'
 

@@ -2,12 +2,12 @@
 // and loss are the result. Announces are not retried.
 
 import { EVENT_NONE, EVENT_STARTED } from '@skep/wire/tracker/udp-tracker.ts'
-import { seededRandom } from '../../../generator/random.ts'
-import { LatencyHistogram } from '../../../stats/latency.ts'
-import { cpuStealMs } from '../../../stats/process-cost.ts'
-import type { Sample } from '../../report.ts'
-import type { RunningServer } from '../servers.ts'
-import { Sources } from './sources.ts'
+import { seededRandom } from '../../generator/random.ts'
+import { LatencyHistogram } from '../../stats/latency.ts'
+import { cpuStealMs } from '../../stats/process-cost.ts'
+import type { Sample } from '../report.ts'
+import { Sources } from './flood-sources.ts'
+import type { RunningServer } from './servers.ts'
 
 /** Every tenth announce is a join. */
 const JOIN_INTERVAL = 10
