@@ -5,13 +5,13 @@
 
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { InFlight } from '../generator/in-flight.ts'
+import { type SourceLayout, socketOf } from '../generator/model.ts'
 import { hashWordPair } from '../generator/random.ts'
-import { writeConnect, writeScrape } from '../generator/requests.ts'
+import { writeAnnounceFields, writeConnect, writeScrape } from '../generator/requests.ts'
 import type { LoadSockets } from '../generator/sockets.ts'
-import { countFaults, read32 } from '../generator/verify.ts'
+import { countFaults, matchResponse, read32 } from '../generator/verify.ts'
 import { Job } from './job.ts'
-import { type AnnounceFields, writeAnnounce } from './packets.ts'
-import { type AnnouncedPeers, portOf, type SourceLayout, socketOf, writeInfoHash } from './peers.ts'
+import { type AnnouncedPeers, portOf, writeInfoHash } from './peers.ts'
 import type { LoadStats } from './statistics.ts'
 
 export type ExchangeSettings = {
@@ -95,7 +95,14 @@ export class Exchange {
   private readonly connectSentAt: Float64Array
   private readonly unsentSlotsBySource: number[][]
   private readonly datagramLengths: Int32Array
-  private readonly announceFields: AnnounceFields
+  private readonly announce = {
+    connectionIdHigh: 0,
+    connectionIdLow: 0,
+    transactionId: 0,
+    peerIndexInTorrent: 0,
+    event: 0,
+    numWant: 0,
+  }
   private lastTimeoutScanAtMs = 0
   private lastReceivedAt = Number.NEGATIVE_INFINITY
   private allowanceUpdatedAt = 0
@@ -125,16 +132,6 @@ export class Exchange {
     this.connectSentAt = new Float64Array(io.socketCount).fill(Number.NEGATIVE_INFINITY)
     this.unsentSlotsBySource = Array.from({ length: io.socketCount }, () => [])
     this.datagramLengths = new Int32Array(io.maxSlots)
-    const none = {
-      connectionIdHigh: 0,
-      connectionIdLow: 0,
-      transactionId: 0,
-      torrentIndex: 0,
-      peerIndex: 0,
-      bytesLeft: 0,
-      event: 0,
-    }
-    this.announceFields = { ...none, seed: settings.seed, numwant: 0, port: 0 }
   }
 
   add(job: Job): void {
@@ -202,7 +199,8 @@ export class Exchange {
           request.torrentCount === 1
             ? request.firstTorrentNumber
             : request.firstTorrentNumber + torrentOf(peer, request.torrentCount)
-        const k = socketOf(sourceLayout, peer)
+        // A peer has the same address in every torrent.
+        const k = socketOf(sourceLayout, 0, peer)
         const slot = inFlight.allocate(KIND_JOB, k, torrent, peer, now)
         this.jobBySlot[slot] = job
         this.deadlineAt[slot] = now + settings.timeoutMs
@@ -290,23 +288,23 @@ export class Exchange {
   }
 
   private writeAnnounce(out: Uint8Array, at: number, k: number, slot: number): void {
-    const { announceFields, inFlight } = this
+    const { announce, inFlight } = this
     const { request } = this.jobBySlot[slot]!
     const peer = inFlight.peerIndexOrHashCountBySlot[slot]!
-    announceFields.connectionIdHigh = this.connectionIdHigh[k]!
-    announceFields.connectionIdLow = this.connectionIdLow[k]!
-    announceFields.transactionId = inFlight.transactionIdBySlot[slot]!
-    announceFields.torrentIndex = inFlight.torrentBySlot[slot]!
-    announceFields.peerIndex = peer
-    announceFields.bytesLeft =
+    announce.connectionIdHigh = this.connectionIdHigh[k]!
+    announce.connectionIdLow = this.connectionIdLow[k]!
+    announce.transactionId = inFlight.transactionIdBySlot[slot]!
+    const torrent = inFlight.torrentBySlot[slot]!
+    announce.peerIndexInTorrent = peer
+    const left =
       request.requestCount > 1 && (hashWordPair(peer, 0x5eed) & 0xff) < request.seeders
         ? 0
         : request.bytesLeft
-    announceFields.event = request.event
-    announceFields.numwant = request.numwant
-    announceFields.port = portOf(this.sourceLayout, peer)
-    this.announcedPeers.add(announceFields.torrentIndex, peer)
-    writeAnnounce(out, at, announceFields)
+    announce.event = request.event
+    announce.numWant = request.numwant
+    this.announcedPeers.add(torrent, peer)
+    writeInfoHash(out, at + 16, this.settings.seed, torrent)
+    writeAnnounceFields(out, at, announce, this.settings.seed, left, portOf(this.sourceLayout, peer))
   }
 
   private sendConnect(k: number, now: number): void {
@@ -342,17 +340,8 @@ export class Exchange {
     const { inFlight, stats } = this
     const { tally } = stats
     const bytes = this.sockets.receiveBuffer
-    if (length < 8) {
-      tally.wrongLength++
-      return
-    }
-    const transaction = read32(bytes, at + 4)
-    const slot = inFlight.find(transaction, k)
-    if (slot < 0) {
-      if (inFlight.wasIssued(transaction)) tally.lateResponse++
-      else tally.unknownTransaction++
-      return
-    }
+    const slot = matchResponse(bytes, at, length, k, inFlight, tally)
+    if (slot < 0) return
     const job = this.jobBySlot[slot]!
     const action = read32(bytes, at)
     if (action === ERROR) {

@@ -1,8 +1,10 @@
-// Derives each simulated peer's info hash, peer ID, address and port from its torrent number, peer number and
+// Derives each simulated peer's info hash and port from its torrent number, peer number and
 // a seed. Also validates responses: they may list only peers that were announced to that torrent, each at
 // most once.
 
+import type { SourceLayout } from '../generator/model.ts'
 import { hashWordPair } from '../generator/random.ts'
+import { writeUint32 } from '../generator/requests.ts'
 import { read32, type ViolationTally } from '../generator/verify.ts'
 
 /** First announced port. `PORT_RANGE_SIZE` is the number of ports used. */
@@ -20,25 +22,8 @@ const INITIAL_TABLE_SIZE = 1 << 16
  */
 const DUPLICATE_TABLE_SIZE = 1024
 
-/**
- * The number of source addresses and the total number of sockets, which are spread evenly over the addresses.
- */
-export type SourceLayout = { readonly addressCount: number; readonly socketCount: number }
-
-export const socketOf = ({ addressCount, socketCount }: SourceLayout, peer: number): number => {
-  const each = socketCount / addressCount
-  return (peer % addressCount) * each + (Math.floor(peer / addressCount) % each)
-}
-
 export const portOf = ({ addressCount }: SourceLayout, peer: number): number =>
   FIRST_PORT + (Math.floor(peer / addressCount) % PORT_RANGE_SIZE)
-
-const writeUint32 = (out: Uint8Array, at: number, value: number): void => {
-  out[at] = value >>> 24
-  out[at + 1] = value >>> 16
-  out[at + 2] = value >>> 8
-  out[at + 3] = value
-}
 
 /** Writes the torrent's 20-byte info hash at offset `at`. */
 export function writeInfoHash(out: Uint8Array, at: number, seed: number, torrent: number): void {
@@ -51,16 +36,6 @@ export function infoHashText(seed: number, torrent: number): string {
   const bytes = new Uint8Array(20)
   writeInfoHash(bytes, 0, seed, torrent)
   return Buffer.from(bytes).toString('hex')
-}
-
-const PEER_ID_PREFIX = new TextEncoder().encode('-SK0100-')
-
-/** Writes the 20-byte peer ID at offset `at`. */
-export function writePeerId(out: Uint8Array, at: number, seed: number, peer: number): void {
-  for (let i = 0; i < PEER_ID_PREFIX.length; i++) out[at + i] = PEER_ID_PREFIX[i]!
-  writeUint32(out, at + 8, peer)
-  writeUint32(out, at + 12, hashWordPair(peer, seed))
-  writeUint32(out, at + 16, hashWordPair(peer, ~seed))
 }
 
 /**

@@ -18,7 +18,7 @@ import {
 import type { PeerPopulation, SourceLayout } from './model.ts'
 import { RequestSender, type Workload } from './sender.ts'
 import type { LoadSockets } from './sockets.ts'
-import { ExpectedSwarms, read32, Verifier } from './verify.ts'
+import { ExpectedSwarms, matchResponse, read32, Verifier } from './verify.ts'
 
 export type Counts = {
   sent: number
@@ -85,7 +85,6 @@ export class Generator {
       sourceAddressBytes: readonly Uint8Array[]
       isTrackerPreloaded: boolean
       seed: number
-      peerIndexesBySocket?: Uint32Array[]
     },
   ) {
     this.sockets = io
@@ -97,13 +96,7 @@ export class Generator {
       options.family,
       options.sourceAddressBytes,
     )
-    this.sender = new RequestSender(
-      io,
-      this.expectedSwarms,
-      options.sourceLayout,
-      options.seed,
-      options.peerIndexesBySocket,
-    )
+    this.sender = new RequestSender(io, this.expectedSwarms, options.sourceLayout, options.seed)
     this.inFlight = this.sender.inFlight
     // With node:dgram, responses arrive only when the event loop runs, so yield after every round.
     this.busyPollSliceMs = io.engine === 'dgram' ? 0 : POLL_SLICE_MS
@@ -290,18 +283,9 @@ export class Generator {
     const { inFlight, counts, verifier } = this
     const bytes = this.sockets.receiveBuffer
     const tally = verifier.tally
-    if (length < 8) {
-      tally.wrongLength++
-      return
-    }
+    const slot = matchResponse(bytes, at, length, k, inFlight, tally)
+    if (slot < 0) return
     const action = read32(bytes, at)
-    const transaction = read32(bytes, at + 4)
-    const slot = inFlight.find(transaction, k)
-    if (slot < 0) {
-      if (inFlight.wasIssued(transaction)) tally.lateResponse++
-      else tally.unknownTransaction++
-      return
-    }
     counts.bytes += length
     this.latency.add(now - inFlight.sentAtMsBySlot[slot]!)
     const kind = inFlight.requestKindBySlot[slot]!

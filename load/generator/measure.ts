@@ -1,6 +1,6 @@
 // Measures one period of UDP load: throughput, latency, invalid responses and the server's resource use.
 
-import { cpuByThread, cpuMicroseconds, readCpuJoules, residentBytes } from '../stats/process-cost.ts'
+import { cpuByThread, cpuMicroseconds, residentBytes } from '../stats/process-cost.ts'
 import type { Counts, Generator } from './generator.ts'
 import type { Workload } from './sender.ts'
 import { countFaults, newTally, type ViolationTally } from './verify.ts'
@@ -46,11 +46,6 @@ export type Measurement = {
   readonly serverCores: number
   readonly generatorCores: number
   readonly residentBytes: number
-  /**
-   * Energy of the whole machine, including the generator, per million responses. Not a positive number if
-   * there is no energy counter.
-   */
-  readonly joulesPerMillion: number
   /** CPU microseconds per response, by server thread name. */
   readonly threads: Record<string, number>
 }
@@ -70,7 +65,6 @@ export async function measureWorkload(
   const cpu = cpuMicroseconds(pids)
   const threads = cpuByThread(pids)
   const own = process.cpuUsage()
-  const energy = readCpuJoules()
   let last = { at: 0, responses: 0 }
   const elapsed = await generator.run(work, window.durationMs, (at) => {
     if (window.onProgress === undefined || at - last.at < 500) return
@@ -115,7 +109,6 @@ export async function measureWorkload(
     serverCores: spent / 1e6 / seconds,
     generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
     residentBytes: residentBytes(pids),
-    joulesPerMillion: per((readCpuJoules() - energy) * 1e6, responses),
     threads: byThread,
   }
 }

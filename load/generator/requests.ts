@@ -1,4 +1,4 @@
-// Encodes the load generator's BEP 15 requests into existing buffers, without allocating.
+// Encodes the BEP 15 requests of the generator and the bridge into existing buffers, without allocating.
 
 import { ANNOUNCE, CONNECT, PROTOCOL_ID, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { isSeeder, type PeerPopulation, peerWord, portOf, type SourceLayout } from './model.ts'
@@ -19,14 +19,14 @@ export type Announce = {
   connectionIdLow: number
 }
 
-const writeUint32 = (out: Uint8Array, at: number, value: number): void => {
+export const writeUint32 = (out: Uint8Array, at: number, value: number): void => {
   out[at] = value >>> 24
   out[at + 1] = value >>> 16
   out[at + 2] = value >>> 8
   out[at + 3] = value
 }
 
-/** Writes a 98-byte announce request at offset `at`. */
+/** Writes a 98-byte announce request of a peer of `model` at offset `at`. */
 export function writeAnnounce(
   out: Uint8Array,
   at: number,
@@ -35,29 +35,44 @@ export function writeAnnounce(
   announce: Announce,
 ): void {
   const { torrentIndex, peerIndexInTorrent } = announce
+  const { infoHashes } = model
+  for (let i = 0, from = torrentIndex * 20; i < 20; i++) out[at + 16 + i] = infoHashes[from + i]!
+  const left = isSeeder(model.shape, torrentIndex, peerIndexInTorrent) ? 0 : LEECHER_LEFT_BYTES
+  writeAnnounceFields(
+    out,
+    at,
+    announce,
+    torrentIndex,
+    left,
+    portOf(sourceLayout, torrentIndex, peerIndexInTorrent),
+  )
+}
+
+/** Writes all of an announce but its info hash. The peer ID and the key depend on the peer and `idSeed`. */
+export function writeAnnounceFields(
+  out: Uint8Array,
+  at: number,
+  announce: Omit<Announce, 'torrentIndex'>,
+  idSeed: number,
+  left: number,
+  port: number,
+): void {
+  const word = peerWord(idSeed, announce.peerIndexInTorrent)
   writeUint32(out, at, announce.connectionIdHigh)
   writeUint32(out, at + 4, announce.connectionIdLow)
   writeUint32(out, at + 8, ANNOUNCE)
   writeUint32(out, at + 12, announce.transactionId)
-  const { infoHashes } = model
-  for (let i = 0, from = torrentIndex * 20; i < 20; i++) out[at + 16 + i] = infoHashes[from + i]!
-  const word = peerWord(torrentIndex, peerIndexInTorrent)
   for (let i = 0; i < 8; i++) out[at + 36 + i] = PEER_ID_PREFIX[i]!
-  writeUint32(out, at + 44, peerIndexInTorrent)
-  writeUint32(out, at + 48, torrentIndex)
+  writeUint32(out, at + 44, announce.peerIndexInTorrent)
+  writeUint32(out, at + 48, idSeed)
   writeUint32(out, at + 52, word)
-  const left = isSeeder(model.shape, torrentIndex, peerIndexInTorrent) ? 0 : LEECHER_LEFT_BYTES
-  writeUint32(out, at + 56, 0)
-  writeUint32(out, at + 60, 0)
-  writeUint32(out, at + 64, 0)
+  // downloaded, left and uploaded have eight bytes each.
+  for (let i = 56; i < 80; i += 4) writeUint32(out, at + i, 0)
   writeUint32(out, at + 68, left)
-  writeUint32(out, at + 72, 0)
-  writeUint32(out, at + 76, 0)
   writeUint32(out, at + 80, announce.event)
   writeUint32(out, at + 84, 0)
   writeUint32(out, at + 88, word ^ 0x2545f491)
   writeUint32(out, at + 92, announce.numWant)
-  const port = portOf(sourceLayout, torrentIndex, peerIndexInTorrent)
   out[at + 96] = port >>> 8
   out[at + 97] = port
 }

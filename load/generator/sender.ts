@@ -75,20 +75,14 @@ export class RequestSender {
   /** New peers that were drawn for another socket and wait for it, as alternating torrent and rank values. */
   private readonly queuedNewPeersBySocket: number[][]
 
-  constructor(
-    io: LoadSockets,
-    swarms: ExpectedSwarms,
-    sourceLayout: SourceLayout,
-    seed: number,
-    lists?: Uint32Array[],
-  ) {
+  constructor(io: LoadSockets, swarms: ExpectedSwarms, sourceLayout: SourceLayout, seed: number) {
     this.sockets = io
     this.model = swarms.model
     this.sourceLayout = sourceLayout
     this.expectedSwarms = swarms
     this.random = seededRandom(seed ^ 0x6a09e667)
     this.inFlight = new InFlight(io.socketCount * IN_FLIGHT_PER_SOURCE, io.socketCount, this.random.next())
-    this.peersBySocket = lists ?? peersBySocket(swarms.model, sourceLayout)
+    this.peersBySocket = peersBySocket(swarms.model, sourceLayout)
     this.connectionIdHigh = new Int32Array(io.socketCount)
     this.connectionIdLow = new Int32Array(io.socketCount)
     this.connectionIdReceivedAt = new Float64Array(io.socketCount).fill(-CONNECTION_ID_LIFETIME_MS)

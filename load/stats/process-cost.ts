@@ -10,34 +10,30 @@ const readFileOrEmpty = (path: string): string => {
   }
 }
 
-/** Returns the CPU microseconds used by all live threads of the processes. schedstat reports nanoseconds. */
-export function cpuMicroseconds(pids: readonly number[]): number {
-  let nanoseconds = 0
-  for (const pid of pids) {
-    let threads: string[] = []
+/** Returns the /proc directories of all live threads of the processes. */
+const threadPaths = (pids: readonly number[]): string[] =>
+  pids.flatMap((pid) => {
     try {
-      threads = readdirSync(`/proc/${pid}/task`)
-    } catch {}
-    for (const thread of threads)
-      nanoseconds += Number(readFileOrEmpty(`/proc/${pid}/task/${thread}/schedstat`).split(' ', 1)[0] ?? 0)
-  }
-  return nanoseconds / 1000
-}
+      return readdirSync(`/proc/${pid}/task`).map((thread) => `/proc/${pid}/task/${thread}`)
+    } catch {
+      return []
+    }
+  })
+
+/** schedstat reports nanoseconds. */
+const threadMicroseconds = (path: string): number =>
+  Number(readFileOrEmpty(`${path}/schedstat`).split(' ', 1)[0]) / 1000
+
+/** Returns the CPU microseconds used by all live threads of the processes. */
+export const cpuMicroseconds = (pids: readonly number[]): number =>
+  threadPaths(pids).reduce((sum, path) => sum + threadMicroseconds(path), 0)
 
 /** Returns the CPU microseconds used, by thread name. */
 export function cpuByThread(pids: readonly number[]): Map<string, number> {
   const all = new Map<string, number>()
-  for (const pid of pids) {
-    let threads: string[] = []
-    try {
-      threads = readdirSync(`/proc/${pid}/task`)
-    } catch {}
-    for (const thread of threads) {
-      const name = readFileOrEmpty(`/proc/${pid}/task/${thread}/comm`).trim()
-      const spent =
-        Number(readFileOrEmpty(`/proc/${pid}/task/${thread}/schedstat`).split(' ', 1)[0] ?? 0) / 1000
-      all.set(name, (all.get(name) ?? 0) + spent)
-    }
+  for (const path of threadPaths(pids)) {
+    const name = readFileOrEmpty(`${path}/comm`).trim()
+    all.set(name, (all.get(name) ?? 0) + threadMicroseconds(path))
   }
   return all
 }
@@ -48,17 +44,6 @@ export function residentBytes(pids: readonly number[]): number {
   for (const pid of pids)
     bytes += Number(/VmRSS:\s+(\d+)/.exec(readFileOrEmpty(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
   return bytes
-}
-
-/** Linux powercap (RAPL) energy counters per CPU package, in microjoules. They wrap around periodically. */
-const ENERGY_COUNTER_PATHS = ['intel-rapl:0', 'intel-rapl:1'].map(
-  (name) => `/sys/class/powercap/${name}/energy_uj`,
-)
-
-/** Returns the energy used by this machine's CPUs in joules, or NaN if there is no readable counter. */
-export function readCpuJoules(): number {
-  const all = ENERGY_COUNTER_PATHS.map(readFileOrEmpty).filter((text) => text !== '')
-  return all.length === 0 ? Number.NaN : all.reduce((sum, text) => sum + Number(text), 0) / 1e6
 }
 
 /** Clock ticks per second in /proc/PID/stat. It is 100 on every Linux platform that Node.js supports. */
