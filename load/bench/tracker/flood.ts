@@ -35,7 +35,7 @@ const scenario = (name: string, requests: string, flood: Flood, protocol: Protoc
   rounds: 3,
   async run(bench) {
     const traffic = udpTraffic(bench, 10_000, 60_000)
-    const seconds = bench.parameter('seconds', 5, 1)
+    const seconds = bench.parameter('seconds', 5, 2)
     const servers = serversFor(bench, ['udp', protocol], { 'flood-threshold': undefined })
     const targets = await bench.map(servers, async (server) => {
       const running = await startServer(bench, server, traffic)
@@ -76,7 +76,9 @@ const httpFlood: Flood = async ({ port, rate, clients, folder }, seconds) => {
   const program = startProgram(command, { log: join(folder, 'flood.log'), detached: false })
   const sample = clients.measure(rate, seconds)
   await program.stop()
-  return { ...sample, 'flood responses/s': Number(logTail(program.log, 1)) / seconds }
+  const responses = Number(logTail(program.log, 1))
+  if (!(responses > 0)) throw new Error(`the flood got no responses, and ${await program.exited}`)
+  return { ...sample, 'flood responses/s': responses / seconds }
 }
 
 const anyTorrent = ({ model }: Sources): number => random.below(model.shape.torrents)

@@ -92,6 +92,9 @@ function sendForgeries(replica: LocalReplica, passkeys: readonly string[], count
       throw new Error('a forged passkey was accepted')
   }
   if (replica.store.peerCount + fixture.pendingCount > 0) throw new Error('a forged passkey stored a peer')
+  // This shows that the forgeries were rejected for their passkeys, and not for another reason.
+  request.set(Buffer.from(passkeys[0]!), request.length - 1 - passkeys[0]!.length)
+  if (fixture.handle(request, ADDRESS, 6881)?.[3] === ERROR) throw new Error('a valid passkey was rejected')
 }
 
 function compareVerificationTimes(
