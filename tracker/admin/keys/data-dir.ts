@@ -1,5 +1,5 @@
-// Prepares the data directory. It is created with owner-only permissions, permissions that an older version
-// left open are tightened, and a test write makes startup fail early if it is unusable. The mode of a
+// Prepares the data directory. It is created with owner-only permissions, wider permissions of existing
+// files are tightened, and a test write makes startup fail early if it is unusable. The mode of a
 // directory that also holds unrelated files is not changed.
 
 import {
@@ -21,6 +21,8 @@ import {
 import { dirname, join, resolve } from 'node:path'
 import { ExitError } from '@skep/cli/command.ts'
 import { IO, NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
+import { checkLogFormat } from '../../replica/log/format.ts'
+import { LogFormatUnsupported } from '../../replica/log/log.ts'
 
 /** The data directory cannot be used. The message gives the path, the cause and the remedy. */
 export class DataDirError extends ExitError {}
@@ -48,6 +50,9 @@ export function prepareDataDir(path: string): { readonly restrictedPathCount: nu
   try {
     createDirectory(path)
     const names = readdirSync(path)
+    // Change nothing if another release wrote this log, or that of a replica of `skep start --replicas`.
+    for (const folder of ['', ...names.filter((name) => /^(s\d+-)?r\d+$/.test(name))])
+      checkLogFormat(join(path, folder, 'replica'))
     const paths = names
       .filter((name) => SKEP_DATA_FILE_NAME_PATTERN.test(name) && !/^r\d$/.test(name))
       .map((n) => join(path, n))
@@ -66,6 +71,7 @@ export function prepareDataDir(path: string): { readonly restrictedPathCount: nu
     assertWritable(path)
     return { restrictedPathCount: fixed }
   } catch (error) {
+    if (error instanceof LogFormatUnsupported) throw new DataDirError(error.message, IO)
     throw toDataDirError(path, at, error)
   }
 }

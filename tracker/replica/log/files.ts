@@ -14,31 +14,15 @@ import { join } from 'node:path'
 import { createBulkFileWriter, readBulkFileChunks } from './bulk-file.ts'
 import type { KeyValueStore, LogDisk, SnapshotFileWriter } from './disk.ts'
 import { CHECKPOINT_SLOT_BYTES } from './disk.ts'
-import { LogDamaged, LogFormatUnsupported, LogLocked } from './log.ts'
-import { LOG_FORMAT_NAME } from './record.ts'
+import { checkLogFormat, FORMAT_FILE_CONTENTS } from './format.ts'
+import { LogDamaged, LogLocked } from './log.ts'
 
 /** Opens the key-value store in `dir`. `locked` creates the error to throw if another process holds it. */
 export type OpenKeyValueStore = (dir: string, locked: (cause: unknown) => LogLocked) => Promise<KeyValueStore>
 
-/** Contents of the format file. */
-const FORMAT_FILE_CONTENTS = `${LOG_FORMAT_NAME} classic-level\n`
-
 /** Creates a file-backed LogDisk. */
 export const fileDisk = (dir: string, openKeyValue: OpenKeyValueStore): LogDisk =>
   new FileDisk(dir, openKeyValue)
-
-/** Returns the error for a directory whose format file contains `found`. */
-const unsupportedFormatError = (dir: string, found: string): LogFormatUnsupported =>
-  new LogFormatUnsupported(
-    found.endsWith(' lmdb')
-      ? `${dir} was written with --log-store lmdb, which this version does not support. The log is unchanged. ` +
-          'In a cluster, replace this member with one that has an empty data directory. For a single replica, ' +
-          'run `skep ctl snapshot save FILE` with version 0.4.0, then `skep ctl snapshot restore FILE` with ' +
-          'this version and an empty --data-dir. That creates a new cluster, so existing passkey URLs and tokens ' +
-          'stop working. See docs/operations/upgrades.md.'
-      : `${dir} has the log format "${found}", but this version reads "${FORMAT_FILE_CONTENTS.trim()}". ` +
-          'Run the version that wrote it.',
-  )
 
 class FileDisk implements LogDisk {
   readonly location: string
@@ -52,10 +36,8 @@ class FileDisk implements LogDisk {
 
   async initDirectoryIfEmpty(): Promise<boolean> {
     await mkdir(this.location, { recursive: true })
-    const format = await readFile(join(this.location, 'FORMAT'), 'utf8').catch(nullIfFileNotFound)
-    if (format !== null && format !== FORMAT_FILE_CONTENTS)
-      throw unsupportedFormatError(this.location, format.trim())
-    if (format === null) {
+    const isNew = !checkLogFormat(this.location)
+    if (isNew) {
       const rest = (await readdir(this.location)).filter((name) => name !== 'lost+found' && name !== 'owner')
       if (rest.length > 0) {
         const what = rest.slice(0, 3).join(', ')
@@ -69,7 +51,7 @@ class FileDisk implements LogDisk {
     // Sync the directory even if FORMAT existed, because the process that wrote it may have died before
     // syncing.
     await syncFile(this.location)
-    return format === null
+    return isNew
   }
 
   async openStore(): Promise<KeyValueStore> {

@@ -16,7 +16,6 @@ import {
 } from './log.case.ts'
 import type { LogStore } from './log.ts'
 import { LogDamaged, LogFormatUnsupported } from './log.ts'
-import { LOG_FORMAT_NAME } from './record.ts'
 import { openLog } from './store.ts'
 
 /** Prefer tmpfs for speed. The tests simulate crashes and corruption, so they need no real disk. */
@@ -165,14 +164,13 @@ test('a directory with another format is rejected', () =>
     await assert.rejects(openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS), LogFormatUnsupported)
   }))
 
-test('a directory written with lmdb is left unchanged, and the error says how to migrate', () =>
+test('a directory of release 0.5.0 is left unchanged, and the error says how to migrate', () =>
   withTempDir(async (dir) => {
-    const files = { FORMAT: `${LOG_FORMAT_NAME} lmdb\n`, owner: 'process 1\n', checkpoint: 'checkpoint' }
+    const files = { FORMAT: 'skep log 1 classic-level\n', owner: 'process 1\n', checkpoint: 'checkpoint' }
     for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
     await assert.rejects(openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS), {
       name: 'LogFormatUnsupported',
-      message:
-        /--log-store lmdb.*replace this member.*snapshot save.*snapshot restore.*passkey URLs and tokens stop working/,
+      message: /0\.5\.0 or older.*snapshot save.*snapshot restore/,
     })
     const after = (await readdir(dir)).map(async (name) => [name, await readFile(join(dir, name), 'utf8')])
     assert.deepEqual(Object.fromEntries(await Promise.all(after)), files)

@@ -4,8 +4,6 @@
 import { crc32 } from 'node:zlib'
 import type { Entry, HardState } from '@skep/raft'
 
-export const LOG_FORMAT_NAME = 'skep log 1'
-
 const ENTRY_KEY_PREFIX_BYTE = 2
 /**
  * Size of an entry's header. Fields in bytes: index 8, term 8, type 4, length 4, previous entry's CRC 4, CRC

@@ -13,6 +13,7 @@ import {
   HEADER_BYTES,
   HELLO_FRAME,
   MAX_FRAME_BYTES,
+  OLD_RELEASE_ERROR,
   PING_FRAME,
   PONG_FRAME,
   QUERY_FRAME,
@@ -164,6 +165,7 @@ export class Acceptor {
           clearTimeout(timer)
           this.acceptedConnections.delete(accepted)
           accepted.incomingStreams?.onConnectionLost(reason)
+          if (reason.endsWith(OLD_RELEASE_ERROR)) this.recordRejection({ from, message: OLD_RELEASE_ERROR })
         },
       },
     )

@@ -155,6 +155,7 @@ export const openRawConnection = async (
   port: number,
 ): Promise<{
   send(kind: number, from: number, to: number, body?: Uint8Array): void
+  write(bytes: Uint8Array): void
   nextFrameKind(): Promise<string>
   close(): void
 }> => {
@@ -192,6 +193,7 @@ export const openRawConnection = async (
       frame.set(body, HEADER_BYTES)
       socket.write(frame)
     },
+    write: (bytes) => socket.write(bytes),
     nextFrameKind: async () => {
       while (received.length === 0)
         await new Promise<void>((resolve) => {

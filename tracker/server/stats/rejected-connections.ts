@@ -2,6 +2,7 @@
 
 import type { Logger } from '@skep/cli/log.ts'
 import type { ReplicaStatus } from '../../replica/thread/status.ts'
+import { OLD_RELEASE_ERROR } from '../../replica/transport/frames/frame.ts'
 import type { RejectedConnectionRecord } from '../../replica/transport/frames/types.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
@@ -42,13 +43,13 @@ const formatAttempts = ({ count, sinceMs }: RejectedConnectionRecord): string =>
   return `${count} times in ${seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`}`
 }
 
-/** Returns a function that logs each replica with a wrong network key once, with rate limiting. */
+/** Returns a function that logs each replica with a wrong key or an old release once, with rate limiting. */
 export function createRejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => void {
   const logged = new Set<string>()
   let loggedMs = Number.NEGATIVE_INFINITY
   return ({ rejectedConnections, networkKeyFingerprint }) => {
     const rejected = rejectedConnections
-      .filter((rejection) => rejection.wrongKey)
+      .filter((rejection) => rejection.wrongKey || rejection.message === OLD_RELEASE_ERROR)
       .map((rejection) => ({ dial: rejection, who: rejectionDeduplicationKey(rejection) }))
     // Forget replicas that are no longer among the rejected connections, so that they can be logged again.
     for (const key of logged) if (!rejected.some((k) => k.who === key)) logged.delete(key)

@@ -8,7 +8,7 @@
 //   5   u8   highest cluster version that the sender supports
 //   6   u8   flags: 1 sender is the leader (lease age and commit index are valid),
 //            2 its disk writes fail, 4 echo is present
-//   7   u8   format version, 1
+//   7   u8   format version, 2
 //   8   u64  first 64 bits of the cluster ID, big-endian; 0 if there is no cluster yet
 //   16  u64  sender's member ID (52 bits)
 //   24  u64  recipient's member ID
@@ -22,7 +22,10 @@
 export const HEADER_BYTES = 64
 /** Maximum size of a frame, including the header. */
 export const MAX_FRAME_BYTES = 16 * 1024 * 1024
-const FRAME_FORMAT_VERSION = 1
+const FRAME_FORMAT_VERSION = 2
+/** The error for a frame of format version 1. */
+export const OLD_RELEASE_ERROR =
+  'the sender runs Skep 0.5.0 or older, which cannot connect to this release; see docs/operations/upgrades.md'
 
 /** Frame kind whose body is an encoded raftpb.Message. */
 export const RAFT_MESSAGE_FRAME = 1
@@ -189,7 +192,13 @@ export const writeHeader = (
  * The reason why a header is invalid. The connection must then be closed, because the next frame boundary is
  * unknown.
  */
-export type FrameError = 'not a frame' | 'unknown kind' | 'unknown flags' | 'too long' | 'bad member'
+export type FrameError =
+  | 'not a frame'
+  | 'unknown kind'
+  | 'unknown flags'
+  | 'too long'
+  | 'bad member'
+  | typeof OLD_RELEASE_ERROR
 
 /** Validates the header at `at`. Returns the body length, or the reason why it is invalid. */
 export const bodyLengthOrHeaderError = (
@@ -197,7 +206,8 @@ export const bodyLengthOrHeaderError = (
   at: number,
   maxBodyBytes: number,
 ): number | FrameError => {
-  if (view.getUint8(at + 7) !== FRAME_FORMAT_VERSION) return 'not a frame'
+  const format = view.getUint8(at + 7)
+  if (format !== FRAME_FORMAT_VERSION) return format === 1 ? OLD_RELEASE_ERROR : 'not a frame'
   const kind = view.getUint8(at + 4)
   if (kind === 0 || kind > MAX_FRAME_KIND) return 'unknown kind'
   if ((view.getUint8(at + 6) & ~ALL_FLAGS) !== 0) return 'unknown flags'

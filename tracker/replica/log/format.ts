@@ -1,0 +1,24 @@
+// The file FORMAT of a log directory. It is checked before anything else, because opening the store writes.
+
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { LogFormatUnsupported } from './log.ts'
+
+export const FORMAT_FILE_CONTENTS = 'skep log 2 classic-level\n'
+
+/** Returns true if `dir` has a format file. Throws LogFormatUnsupported if it names another format. */
+export function checkLogFormat(dir: string): boolean {
+  const path = join(dir, 'FORMAT')
+  if (!existsSync(path)) return false
+  const found = readFileSync(path, 'utf8')
+  if (found === FORMAT_FILE_CONTENTS) return true
+  throw new LogFormatUnsupported(
+    found.startsWith('skep log 1 ')
+      ? `${dir} was written by Skep 0.5.0 or older, and this release cannot read it. Nothing was changed. ` +
+          'To keep the data, start 0.5.0 on it and run `skep ctl snapshot save FILE --with-credentials`. Then ' +
+          'run `skep ctl snapshot restore FILE` with this release and an empty --data-dir. To start without ' +
+          'the data, choose another --data-dir. See docs/operations/upgrades.md.'
+      : `${dir} has the log format "${found.trim()}", but this version reads "${FORMAT_FILE_CONTENTS.trim()}". ` +
+          'Run the version that wrote it.',
+  )
+}
