@@ -32,7 +32,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'Adding and removing shards under load, and every front end across shards',
       'e2e/shards/main.ts',
     ],
-    upgrade: ['Rolling upgrade and rollback from a release', 'e2e/upgrade/main.ts'],
+    upgrade: ['Rolling upgrade and rollback', 'e2e/upgrade/main.ts'],
     webtorrent: ['WebTorrent clients across a failover', 'e2e/webtorrent/main.ts'],
   },
   sim: {

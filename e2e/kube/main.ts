@@ -6,7 +6,6 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { integerArgumentParser } from '@skep/cli/command.ts'
 import { formatTable } from '@skep/load/stats/table.ts'
-import { LATEST_RELEASE } from '@skep/testing/harness/release.ts'
 import {
   nameListParser,
   numberRangeParser,
@@ -102,7 +101,7 @@ const SCENARIOS: readonly Scenario[] = [
   uninstallScenario,
 ]
 
-/** Scenarios that start from a released version. */
+/** Scenarios that need the image of the next release. */
 const UPGRADE_SCENARIOS: readonly Scenario[] = [upgradeScenario, rollbackScenario]
 
 const EVENT_TABLE_HEADER = [
@@ -120,7 +119,6 @@ type Options = {
   only?: string[]
   seed: number
   nodes: number
-  from: string
   timeoutFactor: number
   keep?: true
   state?: string
@@ -142,7 +140,6 @@ const command = suiteCommand(
     nameListParser(SCENARIO_NAMES),
   )
   .option('--nodes <n>', 'Number of nodes in the test cluster.', integerArgumentParser(1, 9), 3)
-  .option('--from <version>', 'Release, tag or commit that the upgrade scenarios start from.', LATEST_RELEASE)
   .option('--state <directory>', 'Use the test cluster that --keep left, and leave it running.')
   .option('--timeout-factor <n>', 'Multiply all timeouts, for a busy machine.', numberRangeParser(1, 20), 1)
   .option('--image <repository:tag>', 'Image that an external cluster can pull. kind does not need it.')
@@ -199,14 +196,10 @@ async function run(suite: Suite, options: Options): Promise<'skipped' | undefine
   if (only === undefined && !full) print(`only with --full: scenarios ${omitted.join(', ')}`)
   const upgrades = chosen.some((one) => UPGRADE_SCENARIOS.includes(one))
   if (upgrades && image !== undefined) {
-    reportMissingPrerequisite(
-      'release-image',
-      'upgrades from a release run only on the test cluster and on kind',
-    )
+    reportMissingPrerequisite('release-image', 'upgrades run only on the test cluster and on kind')
     chosen = chosen.filter((one) => !UPGRADE_SCENARIOS.includes(one))
   }
-  const from = upgrades ? options.from : undefined
-  const target = await openTarget({ nodes, keep, state, image, nextImage, from, print })
+  const target = await openTarget({ nodes, keep, state, image, nextImage, upgrades, print })
   if ('missing' in target) {
     reportMissingPrerequisite('kubernetes', target.missing)
     return 'skipped'

@@ -1,10 +1,10 @@
-// Entry point of `npm run e2e -- upgrade`. Upgrades a cluster from an older version to this one, one replica
+// Entry point of `npm run e2e -- upgrade`. Upgrades a cluster from this tree to next-release.ts, one replica
 // at a time and under client load, and tests rollback for as long as it is supported.
 
 import { formatTable } from '@skep/load/stats/table.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
-import { LATEST_RELEASE, prepareOlderTree } from '@skep/testing/harness/release.ts'
 import { numberRangeParser, print, runSuite, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { installNextRelease } from './next-release.ts'
 import { runUpgrade } from './steps.ts'
 
 /** Two extra hosts: one for a replica that joins and leaves, and one for restoring backups. */
@@ -13,27 +13,18 @@ const SOURCE_ADDRESS_COUNT = 4
 
 const TABLE_HEADER = ['step', 'seconds', 'longest gap ms', 'max latency ms', 'responses', 'unanswered']
 
-type Options = { from: string; seed: number; rate: number; keep?: true }
+type Options = { seed: number; rate: number; keep?: true }
 
-const command = suiteCommand(
-  'upgrade',
-  'Test a rolling upgrade and rollback under load, with the old command line.',
-)
-  .option(
-    '--from <version>',
-    'Release, tag or commit to start from. It is built once and cached.',
-    LATEST_RELEASE,
-  )
+const command = suiteCommand('upgrade', 'Test a rolling upgrade and rollback under load.')
   .option('--rate <n>', 'Requests per second.', numberRangeParser(20, 1000), 120)
   .addOption(seedOption())
 
 await runSuite<Options>(command, {
   namespaces: 'preferred',
-  prepare: ({ from }) => prepareOlderTree(from, print),
-  async run(suite, { from, seed, rate, keep }) {
+  async run(suite, { seed, rate, keep }) {
     const { rows, faults, notes } = await runUpgrade({
       ...(await setUpTestNetwork(suite.isolated, 3 + SPARE_HOST_COUNT, SOURCE_ADDRESS_COUNT)),
-      older: await prepareOlderTree(from, () => {}),
+      newer: await installNextRelease(suite.folder),
       seed,
       rate,
       folder: suite.folder,
@@ -49,7 +40,7 @@ await runSuite<Options>(command, {
       ],
     )
     print(`\n${formatTable(TABLE_HEADER, cells)}\n\n${notes.join('\n')}`)
-    if (faults.length > 0) suite.fail(`upgrade from ${from}`, faults.join('\n'))
-    else suite.pass(`upgrade from ${from}`, `: ${rows.length} steps`)
+    if (faults.length > 0) suite.fail('upgrade', faults.join('\n'))
+    else suite.pass('upgrade', `: ${rows.length} steps`)
   },
 })

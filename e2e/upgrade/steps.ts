@@ -6,12 +6,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
-import {
-  leaseDurationMs,
-  type Replica,
-  Replicas,
-  type Status,
-} from '@skep/testing/harness/cluster/replicas.ts'
+import { leaseDurationMs, type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { STALENESS_BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
@@ -22,6 +17,7 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
 import { removeMember, waitForMemberReady } from '../cluster/faults.ts'
+import { NEXT_CLUSTER_VERSION } from './next-release.ts'
 
 const TORRENT_COUNT = 200
 /** Number of announces acknowledged before each step, so that the step has new data to lose. */
@@ -32,13 +28,11 @@ const STOP_TIMEOUT_MS = 60_000
 const KEEPALIVE_MS = 1000
 /** How long a replica keeps serving after it reports not ready. */
 const DRAIN_MS = 500
-/** Cluster version of 0.1.0, which does not report one. */
-const FIRST_CLUSTER_VERSION = 1
 /** Delay before the replicas raise the cluster version, once all of them support the new one. */
 const RAISE_VERSION_AFTER = '5s'
 
 export type UpgradeOptions = {
-  readonly older: Tree
+  readonly newer: Tree
   readonly seed: number
   readonly rate: number
   readonly folder: string
@@ -50,9 +44,6 @@ export type UpgradeOptions = {
   readonly keep: boolean
   readonly print: (line: string) => void
 }
-
-const clusterVersionOf = (status: Status | undefined): number | undefined =>
-  status?.raft?.clusterVersion ?? status?.raft?.level
 
 export type StepRow = {
   readonly description: string
@@ -119,68 +110,64 @@ class UpgradeRun {
   }
 
   async runSteps(): Promise<void> {
-    const { older } = this.options
+    const { newer } = this.options
     const { replicas } = this
     await this.client.open(this.options.sources)
-    replicas.tree = older
+    replicas.tree = THIS_TREE
     replicas.bootstrap(3)
     await replicas.waitUntilServing()
     this.users.start()
     await this.runStep('three replicas of the older version', async () => {})
-    const originalVersion = clusterVersionOf(await replicas.status(replicas.all[0]!)) ?? FIRST_CLUSTER_VERSION
 
     // Upgrade all replicas but one. New features must stay off while an old replica remains.
-    const saved = await this.takeBackup(older, 'older.skep')
-    await this.restoreBackup(THIS_TREE, saved, 'this version restores a backup of the older version')
+    const saved = await this.takeBackup(THIS_TREE, 'older.skep')
+    await this.restoreBackup(newer, saved, 'the newer version restores a backup of the older version')
     const [first, second] = await this.followers()
-    await this.restartWithVersion(first!, THIS_TREE)
-    await this.addReplica(THIS_TREE, 'a new replica of this version catches up from an older leader')
-    await this.restartWithVersion(second!, THIS_TREE, 'killed')
+    await this.restartWithVersion(first!, newer)
+    await this.addReplica(newer, 'a new replica of the newer version catches up from an older leader')
+    await this.restartWithVersion(second!, newer, 'killed')
     const last = (await this.waitForLeader())!
     await this.transferLeadership(second!)
     await this.wipeAndRejoin(
       last,
-      'an older replica that lost its disk catches up from a leader of this version',
+      'an older replica that lost its disk catches up from a leader of the newer version',
     )
-    const later = await this.takeBackup(THIS_TREE, 'mixed.skep')
+    const later = await this.takeBackup(newer, 'mixed.skep')
     await this.restoreBackup(
-      older,
+      THIS_TREE,
       later,
-      'the older version restores a backup that this version took in a mixed cluster',
+      'the older version restores a backup that the newer version took in a mixed cluster',
     )
 
     // Roll back.
     await this.transferLeadership(last)
-    await this.restartWithVersion(first!, older, 'killed')
-    await this.restartWithVersion(second!, older)
+    await this.restartWithVersion(first!, THIS_TREE, 'killed')
+    await this.restartWithVersion(second!, THIS_TREE)
 
     // Upgrade all replicas. Rollback remains possible while the cluster version is unchanged.
     for (const replica of [...(await this.followers()), (await this.waitForLeader())!])
-      await this.restartWithVersion(replica, THIS_TREE)
+      await this.restartWithVersion(replica, newer)
     const returns = (await this.followers())[0]!
-    await this.runStep('three replicas of this version keep the old cluster version', () =>
-      this.waitForClusterVersion(originalVersion),
+    await this.runStep('three replicas of the newer version keep the old cluster version', () =>
+      this.waitForClusterVersion(MAX_CLUSTER_VERSION),
     )
-    await this.restartWithVersion(returns, older)
-
-    // Finish the upgrade. If the cluster version rises, the older version can no longer start.
-    const raise = ['--raise-cluster-version-after', RAISE_VERSION_AFTER]
-    replicas.flagsOf = (tree, flags) => (tree === THIS_TREE ? [...flags, ...raise] : flags)
     await this.restartWithVersion(returns, THIS_TREE)
-    if (originalVersion < MAX_CLUSTER_VERSION) {
-      for (const replica of replicas.all.filter((each) => each !== returns))
-        await this.restartWithVersion(replica, THIS_TREE)
-      await this.runStep('the cluster version rises', () => this.waitForClusterVersion(MAX_CLUSTER_VERSION))
-      await this.assertDowngradeRejected((await this.followers())[0]!)
-    } else
-      this.notes.push(`both versions use cluster version ${originalVersion}, so no downgrade is rejected`)
+
+    // Finish the upgrade. Once the cluster version rises, the older version can no longer start.
+    const raise = ['--raise-cluster-version-after', RAISE_VERSION_AFTER]
+    replicas.flagsOf = (tree, flags) => (tree === newer ? [...flags, ...raise] : flags)
+    await this.restartWithVersion(returns, newer)
+    for (const replica of replicas.all.filter((each) => each !== returns))
+      await this.restartWithVersion(replica, newer)
+    await this.runStep('the cluster version rises', () => this.waitForClusterVersion(NEXT_CLUSTER_VERSION))
+    await this.assertDowngradeRejected((await this.followers())[0]!)
     await this.transferLeadership((await this.followers())[0]!)
   }
 
   private async waitForClusterVersion(clusterVersion: number): Promise<void> {
     await until(`all replicas reach cluster version ${clusterVersion}`, RECOVERY_TIMEOUT_MS, async () => {
       const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
-      return all.every((status) => clusterVersionOf(status) === clusterVersion)
+      return all.every((status) => status?.raft?.clusterVersion === clusterVersion)
     })
   }
 
@@ -189,7 +176,7 @@ class UpgradeRun {
    */
   private async assertDowngradeRejected(replica: Replica): Promise<void> {
     const { drainingReplicas } = this
-    const { older, folder } = this.options
+    const { newer, folder } = this.options
     const what = `the older version refuses to start as ${replica.name}`
     await this.runStep(what, async () => {
       drainingReplicas.add(replica)
@@ -197,7 +184,7 @@ class UpgradeRun {
       await this.client.waitForOutstanding([replica.name])
       replica.fault = 'killed'
       await this.stopReplica(replica)
-      replica.tree = older
+      replica.tree = THIS_TREE
       replica.restart()
       replica.fault = 'killed'
       const end = await until(`${what}: the process exits`, RECOVERY_TIMEOUT_MS, () =>
@@ -206,7 +193,7 @@ class UpgradeRun {
       if (end === 'exit code 0')
         throw new Error(`${what}: the process exited with code 0 instead of an error`)
       this.notes.push(`${what}, ${end}: ${logMessage(logTail(join(folder, `${replica.name}.log`), 1))}`)
-      replica.tree = THIS_TREE
+      replica.tree = newer
       replica.restart()
       drainingReplicas.delete(replica)
     })
@@ -284,7 +271,7 @@ class UpgradeRun {
   }
 
   private describeVersion(tree: Tree): string {
-    return tree === THIS_TREE ? 'this version' : 'the older version'
+    return tree === this.options.newer ? 'the newer version' : 'the older version'
   }
 
   /** Restarts one replica on the version in `tree`, with the same data and flags. */

@@ -1,4 +1,4 @@
-// Runs the `skep` command of this tree or of a released version.
+// Runs the `skep` command of this tree or of another installation.
 
 import { join } from 'node:path'
 import { runProgram } from './processes.ts'
@@ -9,7 +9,7 @@ export const SKEP = join(THIS_TREE.root, 'skep.ts')
 export type SkepOptions = {
   /** Command prefix, such as `nsenter` or `prlimit`. */
   readonly commandPrefix?: readonly string[] | undefined
-  /** Source tree and Node.js binary. Defaults to this tree. */
+  /** The installation to run. Defaults to this tree. */
   readonly tree?: Tree | undefined
 }
 

@@ -81,11 +81,15 @@ function thirdPartyNotices({ modulesByPackage }: ReleaseBundle): string {
   return `${[NOTICES_INTRODUCTION, raft, ...packages].join('\n\n')}\n`
 }
 
-let bundle: Promise<ReleaseBundle> | undefined
+let cachedBundle: Promise<ReleaseBundle> | undefined
+
+function bundleOfThisTree(): Promise<ReleaseBundle> {
+  cachedBundle ??= buildReleaseBundle()
+  return cachedBundle
+}
 
 /** Returns the files that do not depend on the platform, for an installation that reports `version`. */
-export async function applicationFiles(version: string): Promise<Entry[]> {
-  bundle ??= buildReleaseBundle()
+export async function applicationFiles(version: string, bundle = bundleOfThisTree()): Promise<Entry[]> {
   const { files, dataPaths } = await bundle
   return [
     textEntry('package.json', packageJson(version)),

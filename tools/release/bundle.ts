@@ -85,10 +85,14 @@ async function generateChunks(input: InputOptions, output: OutputOptions) {
 }
 
 /** Builds the bundle in memory. Rejects if the sources have an error. */
-export async function buildReleaseBundle(): Promise<ReleaseBundle> {
+export async function buildReleaseBundle(...extraPlugins: Plugin[]): Promise<ReleaseBundle> {
   const dataPaths = new Set<string>()
   const lazyModules = new Map<string, string>()
-  const plugins = [withoutSources(dataPaths, lazyModules), sourceLocations(join(ROOT, BUNDLE_DIR))]
+  const plugins = [
+    ...extraPlugins,
+    withoutSources(dataPaths, lazyModules),
+    sourceLocations(join(ROOT, BUNDLE_DIR)),
+  ]
   const chunks = await generateChunks({ input: ENTRY_POINTS, plugins }, {})
   // These are separate CommonJS files, so that they are neither read nor parsed until they are needed.
   const input = Object.fromEntries([...lazyModules.keys()].sort().map((name) => [name, `lazy:${name}`]))

@@ -16,6 +16,7 @@ import {
   withParentFolders,
   writeImage,
 } from './archive.ts'
+import type { ReleaseBundle } from './bundle.ts'
 import { ROOT, VERSION } from './version.ts'
 
 const APP_DIR = '/app'
@@ -93,8 +94,8 @@ const baseLayer = (): Entry[] => [
 ]
 
 /** Returns the application layer, with the data directory. */
-const applicationLayer = async (version: string): Promise<Entry[]> => [
-  ...inFolder(APP_DIR.slice(1), [...(await applicationFiles(version)), ...standaloneFiles()]),
+const applicationLayer = async (version: string, bundle: ImageOptions['bundle']): Promise<Entry[]> => [
+  ...inFolder(APP_DIR.slice(1), [...(await applicationFiles(version, bundle)), ...standaloneFiles()]),
   { kind: 'folder', path: DATA_DIR.slice(1), mode: 0o755, owner: USER_ID },
 ]
 
@@ -102,10 +103,12 @@ export type ImageOptions = {
   readonly output: string
   readonly name: string
   readonly version?: string | undefined
+  /** The code to pack instead of this tree's release bundle. */
+  readonly bundle?: Promise<ReleaseBundle> | undefined
 }
 
 /** Builds the image and returns its ID. Node.js has its own layer, which the versions of the image share. */
-export async function buildImage({ output, name, version = VERSION }: ImageOptions): Promise<string> {
+export async function buildImage({ output, name, version = VERSION, bundle }: ImageOptions): Promise<string> {
   if (process.platform !== 'linux')
     throw new Error('the image builder runs only on Linux; use the Dockerfile instead')
   const git = spawnSync('git', ['rev-parse', 'HEAD'], { cwd: ROOT, encoding: 'utf8' })
@@ -113,7 +116,7 @@ export async function buildImage({ output, name, version = VERSION }: ImageOptio
     output,
     name,
     imageConfig(version, git.status === 0 ? git.stdout.trim() : ''),
-    [baseLayer(), await applicationLayer(version)].map(withParentFolders),
+    [baseLayer(), await applicationLayer(version, bundle)].map(withParentFolders),
     process.arch === 'arm64' ? 'arm64' : 'amd64',
   )
 }

@@ -7,9 +7,10 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type CommandResult, runProgram } from '@skep/testing/harness/processes.ts'
-import { LATEST_RELEASE, prepareOlderTree, THIS_TREE } from '@skep/testing/harness/release.ts'
+import { THIS_TREE } from '@skep/testing/harness/release.ts'
 import { findKubeTools } from '@skep/testing/tools/kube.ts'
-import { buildImage } from '../../../tools/release/image.ts'
+import { buildImage, type ImageOptions } from '../../../tools/release/image.ts'
+import { buildNextReleaseBundle, NEXT_RELEASE_VERSION } from '../../upgrade/next-release.ts'
 import { type ExternalClients, startExternalClients } from '../clients/external-process.ts'
 import { type Api, openApi } from './api.ts'
 import { type Lab, labAt, startLab } from './lab.ts'
@@ -22,8 +23,8 @@ export type Images = {
   readonly tag: string
   /** Tag of the same image labeled as a newer version, or undefined if there is none. */
   readonly next: string | undefined
-  /** A released version, built by its own tooling from its own tree, and the chart that it shipped with. */
-  readonly older: { readonly tag: string; readonly chart: string } | undefined
+  /** Tag of this tree built as the next release, with a higher cluster version, if that image was built. */
+  readonly nextRelease?: string
 }
 
 export type Target = {
@@ -45,18 +46,13 @@ export type TargetOptions = {
   /** For an external cluster: an image that it can pull, as repository:tag. */
   readonly image: string | undefined
   readonly nextImage: string | undefined
-  /** The released version to upgrade from, or undefined if no upgrade scenario runs. */
-  readonly from: string | undefined
+  /** True if an upgrade scenario runs. */
+  readonly upgrades: boolean
   readonly print: (line: string) => void
 }
 
 const IMAGE_REPOSITORY = 'localhost/skep'
-const nextPatchVersion = (version: string): string =>
-  version.replace(/\d+$/, (patch) => String(Number(patch) + 1))
-/** Between releases this tree has the version number of the latest one, but its image needs its own tag. */
-const IMAGE_VERSION =
-  `v${THIS_TREE.version}` === LATEST_RELEASE ? nextPatchVersion(THIS_TREE.version) : THIS_TREE.version
-const NEXT_IMAGE_VERSION = nextPatchVersion(IMAGE_VERSION)
+const NEXT_PATCH_VERSION = THIS_TREE.version.replace(/\d+$/, (patch) => String(Number(patch) + 1))
 const IMAGE_IMPORT_TIMEOUT_MS = 300_000
 
 export async function openTarget(options: TargetOptions): Promise<Target | { missing: string }> {
@@ -159,7 +155,6 @@ async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): P
       repository: options.image.slice(0, cut),
       tag: options.image.slice(cut + 1),
       next,
-      older: undefined,
     }
   }
   const context = await runProgram(['kubectl', 'config', 'current-context'], { env })
@@ -177,32 +172,25 @@ async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): P
   }
 }
 
-/** Builds and loads this tree's images and, if requested, the image of the older version. */
+/** Builds and loads this tree's images and, if requested, the image of the next release. */
 async function buildAndLoadImages(
-  { from, print }: TargetOptions,
+  { upgrades }: TargetOptions,
   folder: string,
   load: (archive: string) => Promise<void>,
 ): Promise<Images> {
-  const each = async (tag: string, pack: (output: string, name: string) => unknown): Promise<void> => {
-    const output = join(folder, `${tag}.tar`)
-    await pack(output, `${IMAGE_REPOSITORY}:${tag}`)
+  const add = async (version: string, bundle?: ImageOptions['bundle']): Promise<string> => {
+    const output = join(folder, `${version}.tar`)
+    await buildImage({ output, name: `${IMAGE_REPOSITORY}:${version}`, version, bundle })
     await load(output)
     rmSync(output)
+    return version
   }
-  for (const version of [IMAGE_VERSION, NEXT_IMAGE_VERSION])
-    await each(version, (output, name) => buildImage({ output, name, version }))
-  const images = { repository: IMAGE_REPOSITORY, tag: IMAGE_VERSION, next: NEXT_IMAGE_VERSION }
-  if (from === undefined) return { ...images, older: undefined }
-  // Without the older tree only the upgrade scenarios fail, so continue.
-  const tree = await prepareOlderTree(from, print).catch((error: Error) => print(`FAILED  ${error.message}`))
-  if (tree === undefined) return { ...images, older: undefined }
-  await each(tree.version, async (output, name) => {
-    const pack = ['npm', '--prefix', tree.root, 'run', 'image', '--', '--output', output, '--name', name]
-    const done = await runProgram(pack, { env: process.env, timeoutMs: IMAGE_IMPORT_TIMEOUT_MS })
-    if (done.code !== 0)
-      throw new Error(`cannot build the image of ${from}: ${done.err.trim() || done.out.trim()}`)
-  })
-  return { ...images, older: { tag: tree.version, chart: join(tree.root, 'charts/skep') } }
+  return {
+    repository: IMAGE_REPOSITORY,
+    tag: await add(THIS_TREE.version),
+    next: await add(NEXT_PATCH_VERSION),
+    ...(upgrades && { nextRelease: await add(NEXT_RELEASE_VERSION, buildNextReleaseBundle()) }),
+  }
 }
 
 /** Returns the local address on the route to the nodes. The tracker sees this address unless there is NAT. */

@@ -1,9 +1,10 @@
-// Upgrade scenarios, all under client load: from a released chart and image to this tree, rollback with Helm,
+// Upgrade scenarios, all under client load: from this tree to its next-release build, rollback with Helm,
 // and a rollout between two tags of this tree's image. The running version is read from the pod specs, not
 // from what the replicas report.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MAX_CLUSTER_VERSION } from '../../../tracker/swarm/table/cluster-version.ts'
+import { NEXT_CLUSTER_VERSION } from '../../upgrade/next-release.ts'
 import type { ExternalClients } from '../clients/external-process.ts'
 import {
   CLUSTER_NAME,
@@ -113,21 +114,17 @@ export async function runHelm(context: ScenarioContext, ...args: string[]): Prom
   if (done.code !== 0) throw new Error(`helm ${args[0]}: ${done.err.trim() || done.out.trim().slice(-600)}`)
 }
 
-/** Installs the released chart and image, and waits until clients get responses. */
-async function installRelease(
-  context: ScenarioContext,
-  chart: string,
-  tag: string,
-): Promise<ExternalClients> {
+/** Installs this tree's chart and image, and waits until clients get responses. */
+async function installRelease(context: ScenarioContext): Promise<ExternalClients> {
   if ((await context.target.api.get('trackerclusters', NAMESPACE, CLUSTER_NAME)) !== undefined)
     throw new Error('a TrackerCluster already exists; the upgrade scenarios need a test cluster without one')
   await runHelm(
     context,
     'install',
     RELEASE_NAME,
-    chart,
+    CHART_PATH,
     '--create-namespace',
-    ...chartValueFlags(context, { 'image.tag': tag }),
+    ...chartValueFlags(context),
   )
   const outside = await context.target.users(NAMESPACE, `${CLUSTER_NAME}-udp`, context.random.below(1 << 30))
   context.externalClients = outside
@@ -139,8 +136,8 @@ async function installRelease(
   return outside
 }
 
-const upgradeToThisTree = (context: ScenarioContext, raiseAfter: string): Promise<void> => {
-  const more = { 'cluster.options.raise-cluster-version-after': raiseAfter }
+const helmUpgrade = (context: ScenarioContext, tag: string, raiseAfter: string): Promise<void> => {
+  const more = { 'image.tag': tag, 'cluster.options.raise-cluster-version-after': raiseAfter }
   return runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...chartValueFlags(context, more))
 }
 
@@ -159,9 +156,8 @@ async function clusterVersions(context: ScenarioContext): Promise<number[]> {
       ...CTL_STATUS_ARGS,
     ])
     if (done.code !== 0) throw new Error(`${name}: ${done.err.trim()}`)
-    // Version 0.1.0 does not report a cluster version, and always uses 1.
-    const { raft } = JSON.parse(done.out) as { raft: { clusterVersion?: number; level?: number } }
-    all.push(raft.clusterVersion ?? raft.level ?? 1)
+    const { raft } = JSON.parse(done.out) as { raft: { clusterVersion: number } }
+    all.push(raft.clusterVersion)
   }
   return all
 }
@@ -203,22 +199,21 @@ async function attemptLateRollback(context: ScenarioContext, older: string, tag:
   )
 }
 
-/** Installs the released version, runs `go`, and waits for the cluster version to be raised. */
-async function runFromOlderRelease(
+/** Installs this tree, runs `go`, and waits for the cluster version to be raised. */
+async function runUpgrade(
   context: ScenarioContext,
   go: (tag: string, older: string) => Promise<void>,
 ): Promise<void> {
-  const { tag, older } = context.target.images
-  if (older === undefined) throw new Error('the image of the older version is missing; see the error above')
-  await installRelease(context, older.chart, older.tag)
+  const { tag, nextRelease } = context.target.images
+  await installRelease(context)
   // Accumulate some data before the upgrade.
   await sleep(3000)
-  await go(tag, older.tag)
+  await go(nextRelease!, tag)
   await measureEvent(
     context,
     'the cluster version rises',
     async () => {},
-    () => waitForClusterVersion(context, MAX_CLUSTER_VERSION),
+    () => waitForClusterVersion(context, NEXT_CLUSTER_VERSION),
   )
 }
 
@@ -234,16 +229,16 @@ async function uninstallRelease(context: ScenarioContext): Promise<void> {
 
 export const upgradeScenario: Scenario = {
   name: 'upgrade',
-  what: "a released chart and image are upgraded to this checkout's",
+  what: 'helm upgrade moves a cluster to a release with a higher cluster version',
   inDefaultTier: true,
   installsOwnCluster: true,
   minutes: 8,
   run: (context) =>
-    runFromOlderRelease(context, (tag, older) =>
+    runUpgrade(context, (tag, older) =>
       checkRollingUpdate(
         context,
         `helm upgrade from ${older} to ${tag}`,
-        () => upgradeToThisTree(context, RAISE_VERSION_AFTER),
+        () => helmUpgrade(context, tag, RAISE_VERSION_AFTER),
         checkImage(context, tag),
       ),
     ),
@@ -257,17 +252,15 @@ export const rollbackScenario: Scenario = {
   installsOwnCluster: true,
   minutes: 12,
   async run(context) {
-    let kept = 0
-    await runFromOlderRelease(context, async (tag, older) => {
-      kept = (await clusterVersions(context))[0]!
+    await runUpgrade(context, async (tag, older) => {
       const keeping = `helm upgrade from ${older} to ${tag}`
       await checkRollingUpdate(
         context,
         keeping,
-        () => upgradeToThisTree(context, 'never'),
+        () => helmUpgrade(context, tag, 'never'),
         checkImage(context, tag),
       )
-      await waitForClusterVersion(context, kept)
+      await waitForClusterVersion(context, MAX_CLUSTER_VERSION)
       const back = `helm rollback to ${older}`
       await checkRollingUpdate(
         context,
@@ -278,13 +271,12 @@ export const rollbackScenario: Scenario = {
       await checkRollingUpdate(
         context,
         `second upgrade to ${tag}`,
-        () => upgradeToThisTree(context, RAISE_VERSION_AFTER),
+        () => helmUpgrade(context, tag, RAISE_VERSION_AFTER),
         checkImage(context, tag),
       )
     })
-    const { tag, older } = context.target.images
-    if (kept < MAX_CLUSTER_VERSION) await attemptLateRollback(context, older!.tag, tag)
-    else context.print(`  both versions use cluster version ${kept}, so no rollback is rejected`)
+    const { tag, nextRelease } = context.target.images
+    await attemptLateRollback(context, tag, nextRelease!)
   },
   end: uninstallRelease,
 }

@@ -71,11 +71,6 @@ export type Status = {
   readonly raft?: {
     readonly memberId: string
     readonly role: string
-    /**
-     * Cluster version, which determines how log entries are interpreted. Version 0.1.0 does not report it.
-     */
-    readonly level?: number
-    /** The name of `level` in releases after 0.4.0. */
     readonly clusterVersion?: number
     readonly term?: string
     readonly leaderId?: string
