@@ -20,7 +20,7 @@ import {
 } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { ExitError } from '@skep/cli/command.ts'
-import { IO, NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
+import { IO, NO_PERMISSION, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import { checkLogFormat } from '../../replica/log/format.ts'
 import { LogFormatUnsupported } from '../../replica/log/log.ts'
 
@@ -71,7 +71,8 @@ export function prepareDataDir(path: string): { readonly restrictedPathCount: nu
     assertWritable(path)
     return { restrictedPathCount: fixed }
   } catch (error) {
-    if (error instanceof LogFormatUnsupported) throw new DataDirError(error.message, IO)
+    // The exit code must not be IO, because the operator would then replace the intact volume.
+    if (error instanceof LogFormatUnsupported) throw new DataDirError(error.message, USAGE)
     throw toDataDirError(path, at, error)
   }
 }

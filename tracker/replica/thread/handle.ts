@@ -42,7 +42,7 @@ export type ReplicaHandle = Awaited<ReturnType<typeof openReplica>>
 const EXIT_CODE_BY_FAILURE_KIND: Record<ReplicaFailureKind, number> = {
   damaged: IO,
   locked: IO,
-  format: IO,
+  format: USAGE,
   disk: IO,
   full: TEMPORARY,
   forbidden: NO_PERMISSION,

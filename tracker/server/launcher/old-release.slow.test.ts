@@ -97,7 +97,10 @@ test('every command rejects a data directory of 0.5.0 and leaves it unchanged', 
     const before = changeTimes()
     const skep = spawnSkep(t, [...args, `--data-dir=${dataDir}`])
     await skep.waitForOutput(/0\.5\.0.*snapshot save FILE --with-credentials.*snapshot restore/s)
-    assert.notEqual((await skep.ended).code, 0)
+    const { code } = await skep.ended
+    assert.notEqual(code, 0)
+    // With this code, the operator keeps the replica's volume.
+    if (args[0] === 'tracker') assert.equal(code, 64)
     assert.deepEqual(changeTimes(), before, args.join(' '))
   }
 })
