@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import { AgentClient } from './agent-client.ts'
 import { freePort } from './ports.ts'
 import { type Flags, type Program, startProgram, toFlags } from './processes.ts'
-import { THIS_TREE } from './release.ts'
 import { type SkepOptions, skepCommand } from './skep.ts'
 
 const START_TIMEOUT_MS = 60_000
@@ -38,8 +37,7 @@ export async function startAgent(options: AgentOptions): Promise<RunningAgent> {
     'listen-port': 0,
     dht: 'off',
     lsd: 'off',
-    // Older releases reject this flag.
-    'port-mapping': (options.tree ?? THIS_TREE) === THIS_TREE ? 'off' : undefined,
+    'port-mapping': 'off',
     'log-format': 'json',
     ...options.flags,
   }

@@ -54,8 +54,7 @@ const agentCredentialNameOf = ({ replicaName }: AgentCredentialOptions): string 
   `agent of ${replicaName.slice(-20)}`
 
 /**
- * Deletes the credential files if the cluster rejects the token, so that both are created again. Up to 0.4.0,
- * `skep start --replicas` overwrote the files of a single replica in the same data directory.
+ * Deletes the credential files if the cluster rejects the token, so that both are created again.
  */
 export async function discardCredentialsOfOtherCluster({
   dataDir,
