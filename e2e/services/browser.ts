@@ -1,6 +1,6 @@
-// Browser tests in Chromium: the API through Connect-Web with the Connect and gRPC-Web protocols, and the
-// tracker's start page. The test page is served from the tracker's origin, because cross-origin calls are
-// blocked. Modules are resolved with an import map, without a bundler.
+// Browser tests in Chromium: the API through Connect-Web with the Connect and gRPC-Web protocols. The test
+// page is served from the tracker's origin, because cross-origin calls are blocked. Modules are resolved with
+// an import map, without a bundler.
 
 import { readFileSync } from 'node:fs'
 import { stripTypeScriptTypes } from 'node:module'
@@ -23,7 +23,6 @@ type Locator = {
 type Page = {
   goto(url: string): Promise<unknown>
   evaluate<T>(code: string): Promise<T>
-  content(): Promise<string>
   getByLabel(text: string): Locator
   getByRole(role: string, options?: { name: string }): Locator
   getByText(text: string | RegExp): Locator
@@ -114,42 +113,6 @@ export async function testApiInBrowser(
   await page.close()
   if (steps === undefined) throw new Error(`the script in the browser did not run: ${pageErrors.join(' ')}`)
   return steps
-}
-
-/** Checks that the start page lists swarms only for a valid token. `swarm` must be a published torrent. */
-export async function testStartPage(
-  browser: Browser,
-  url: string,
-  token: string,
-  swarm: { readonly name: string; readonly infoHash: string },
-): Promise<void> {
-  const context = await browser.newContext({ viewport: { width: 360, height: 700 } })
-  const page = await context.newPage()
-  const pageErrors: string[] = []
-  page.on('pageerror', (error) => pageErrors.push(error.message))
-  await page.goto(url)
-  if (/[0-9a-f]{40}/.test(await page.content())) throw new Error('an info-hash is shown without a token')
-  await page.getByLabel('Token').fill('an unknown token')
-  await page.getByRole('button', { name: 'Show swarms' }).click()
-  await page.getByText('Invalid token.').waitFor()
-  await page.getByLabel('Token').fill(token)
-  await page.getByRole('button', { name: 'Show swarms' }).click()
-  await page.getByText(swarm.name).waitFor()
-  await page.getByLabel('Name or info-hash').fill(swarm.infoHash.slice(0, 39))
-  await page.getByText(/^1 to 1 of 1 swarm$/).waitFor()
-  await page.getByText(swarm.infoHash).waitFor()
-  // The token survives a reload but not the tab. It must not be in the URL, a cookie or localStorage.
-  await page.goto(url)
-  await page.getByText(swarm.name).waitFor()
-  const persisted = await page.evaluate<string>(
-    'JSON.stringify([location.href, document.cookie, { ...localStorage }])',
-  )
-  if (persisted !== JSON.stringify([`${url}/`, '', {}]))
-    throw new Error(`the token or swarm data is persisted in the browser: ${persisted}`)
-  const wide = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
-  if (wide > 0) throw new Error(`the start page is ${wide} pixels wider than a phone screen`)
-  if (pageErrors.length > 0) throw new Error(pageErrors.join(' '))
-  await page.close()
 }
 
 /** Checks that the browser blocks an API call from a page of another origin. */

@@ -7,7 +7,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { nameSubstringParser, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { openBrowser, testApiInBrowser, testCrossOrigin, testStartPage } from './browser.ts'
+import { openBrowser, testApiInBrowser, testCrossOrigin } from './browser.ts'
 import { testClusterApi } from './cluster.ts'
 import { testCommands } from './commands.ts'
 import { runStep, type StepResult } from './conformance.ts'
@@ -23,13 +23,9 @@ const runBrowserTests: SuitePart = async ({ url, token }) => {
   try {
     const connect = await testApiInBrowser(browser, url, token, 'createConnectTransport', 60)
     const grpcWeb = await testApiInBrowser(browser, url, token, 'createGrpcWebTransport', 70)
-    const swarm = { name: 'number 60', infoHash: '3c'.repeat(20) }
     return [
       ...connect.map(({ name, ...rest }) => ({ name: `over Connect: ${name}`, ...rest })),
       ...grpcWeb.map(({ name, ...rest }) => ({ name: `over gRPC-Web: ${name}`, ...rest })),
-      await runStep('the start page shows swarms only with a token', () =>
-        testStartPage(browser, url, token, swarm),
-      ),
       await runStep('cross-origin requests are rejected', () => testCrossOrigin(browser, url)),
     ]
   } finally {

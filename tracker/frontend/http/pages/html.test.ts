@@ -75,15 +75,15 @@ test('/stats returns HTML to browsers and JSON to other clients', async () => {
 test('pages load no external resources and have a strict Content-Security-Policy', async () => {
   for (const path of ['/', '/stats']) {
     const { text, policy } = await page(path)
-    assert.doesNotMatch(text, /<link|<img|<iframe|\son[a-z]+=|\sstyle=|url\(|@import|src=/i)
+    assert.doesNotMatch(text, /<script|<link|<img|<iframe|\son[a-z]+=|\sstyle=|url\(|@import|src=/i)
     assert.match(text, /name="viewport"/)
     assert.match(text, /color-scheme: light dark/)
     assert.match(String(policy), /default-src 'none'.*frame-ancestors 'none'/)
     assert.doesNotMatch(String(policy), /unsafe/)
-    for (const [, kind, content] of text.matchAll(/<(style|script)>(.*?)<\/\1>/gs)) {
-      const digest = createHash('sha256').update(content!).digest('base64')
-      assert(String(policy).includes(`${kind}-src 'sha256-${digest}'`), `${path} ${kind}`)
-    }
+    const digest = createHash('sha256')
+      .update(/<style>(.*?)<\/style>/s.exec(text)![1]!)
+      .digest('base64')
+    assert(String(policy).includes(`style-src 'sha256-${digest}'`), path)
   }
 })
 

@@ -1,9 +1,7 @@
 // Renders the start page and the statistics page as self-contained, responsive HTML with all values escaped.
-// The HTML never contains info_hashes. Only the swarm list needs the script (start-page.js), which fetches it
-// with a token.
+// The pages have no scripts and never contain info_hashes.
 
 import { createHash } from 'node:crypto'
-import { readFileSync } from 'node:fs'
 import type { ProbeResult } from '../health/health.ts'
 
 /** The JSON value of /stats: named values, some of them in groups. */
@@ -25,39 +23,11 @@ dl { display: grid; grid-template-columns: repeat(auto-fill, minmax(9rem, 1fr));
 dl div { padding: .5rem .7rem; border: 1px solid var(--line); border-radius: .4rem; min-width: 0 }
 dt { font-size: .8rem; opacity: .75 } dd { margin: 0; font-variant-numeric: tabular-nums; overflow-wrap: anywhere }
 dd small { opacity: .75 } li { overflow-wrap: anywhere } nav { margin-top: 1.75rem } nav a { margin-right: 1rem }
-.url { display: flex; gap: .5rem; align-items: stretch; margin: .5rem 0 } .url code { margin: 0; flex: 1; min-width: 0; font-size: .9rem }
-button, input, select { font: inherit; color: inherit; background: var(--soft); border: 1px solid var(--line);
-  border-radius: .4rem; padding: .4rem .7rem; min-height: 2.75rem; max-width: 100% }
-button { cursor: pointer } button:disabled { opacity: .5; cursor: default } option { background: Canvas }
-:focus-visible { outline: 3px solid #3b82c4; outline-offset: 1px }
-form, .bar { display: flex; flex-wrap: wrap; gap: .6rem; align-items: end; margin: .6rem 0 } [hidden] { display: none }
-label { display: grid; gap: .15rem; font-size: .85rem; flex: 1 1 12rem } #token { -webkit-text-security: disc }
-#error { color: #c4511d; font-weight: 600 }
-table { width: 100%; border-collapse: collapse; font-variant-numeric: tabular-nums }
-th, td { padding: .45rem .5rem; border-bottom: 1px solid var(--line); text-align: right; vertical-align: top }
-thead th { font-size: .8rem; font-weight: 600 } th:first-child { text-align: left; font-weight: 500; width: 50% }
-tbody th bdi { overflow-wrap: anywhere } .soft { opacity: .75 }
-tbody th code { background: none; padding: 0; margin: 0; font-size: .75rem; opacity: .75 }
-@media (max-width: 40rem) {
-  thead { position: absolute; clip-path: inset(50%); width: 1px; height: 1px; overflow: hidden }
-  tbody tr { display: flex; flex-wrap: wrap; gap: .1rem 1rem; padding: .6rem 0; border-bottom: 1px solid var(--line) }
-  tbody th { width: 100% !important } tbody th, td { padding: 0; border: 0 }
-  td.seeders::before { content: 'seeders ' / '' } td.leechers::before { content: 'leechers ' / '' }
-  td.completed::before { content: 'completed ' / '' } td:empty { display: none }
-}
 `
-const START_PAGE_SCRIPT = readFileSync(new URL('start-page.js', import.meta.url), 'utf8')
-const cspHashSource = (text: string): string =>
-  `'sha256-${createHash('sha256').update(text).digest('base64')}'`
+const STYLE_HASH = createHash('sha256').update(STYLE).digest('base64')
 
-/**
- * Content-Security-Policy of the pages. It allows only the inline style, the inline script and same-origin
- * requests.
- */
-export const CONTENT_SECURITY_POLICY = [
-  `default-src 'none'; style-src ${cspHashSource(STYLE)}; script-src ${cspHashSource(START_PAGE_SCRIPT)}; connect-src 'self'`,
-  "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
-].join('; ')
+/** Content-Security-Policy of the pages. It allows only the inline style. */
+export const CONTENT_SECURITY_POLICY = `default-src 'none'; style-src 'sha256-${STYLE_HASH}'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`
 
 const escapeHtml = (value: string): string => value.replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`)
 
@@ -90,48 +60,9 @@ export function announceUrls(host: string, udpPort: number, secure: boolean): re
   return [...udp, `http${s}://${safe}/announce`, `ws${s}://${safe}/announce`]
 }
 
-const SWARM_SORT_OPTIONS = [
-  ['ORDER_UNSPECIFIED', 'Largest'],
-  ['seeders', 'Most seeders'],
-  ['seeders reverse', 'Fewest seeders'],
-  ['leechers', 'Most leechers'],
-  ['name', 'Name'],
-  ['age', 'Newest'],
-  ['age reverse', 'Oldest'],
-] as const
-
-/**
- * HTML of the swarm list, which is hidden until start-page.js runs. The token input is not a password field,
- * because browsers would offer to save it.
- */
-const SWARMS_SECTION_HTML = `<section id="swarms" aria-labelledby="swarms-title" hidden>
-<h2 id="swarms-title">Swarms</h2>
-<form id="key">
-<label>Token <input id="token" autocomplete="off" autocapitalize="off" spellcheck="false" required
- aria-describedby="error hint"></label>
-<button>Show swarms</button>
-</form>
-<p id="error" role="alert"></p>
-<div id="list" hidden>
-<div class="bar" role="search">
-<label>Name or info-hash <input id="filter" type="search" maxlength="60" autocomplete="off" spellcheck="false"></label>
-<label>Order <select id="order">${SWARM_SORT_OPTIONS.map(([value, name]) => `<option value="${value}">${name}</option>`).join('')}</select></label>
-<button id="forget" type="button">Forget token</button>
-</div>
-<p id="status" role="status" tabindex="-1"></p>
-<table role="table" aria-labelledby="swarms-title">
-<thead role="rowgroup"><tr role="row">${['Name', 'Size', 'Seeders', 'Leechers', 'Completed'].map((title) => `<th role="columnheader" scope="col">${title}</th>`).join('')}</tr></thead>
-<tbody id="rows" role="rowgroup"></tbody>
-</table>
-<div class="bar"><button id="previous" type="button">Previous</button> <button id="next" type="button">Next</button></div>
-</div>
-<p id="hint"><small>Listing swarms requires a token. Run skep ctl token on a replica to get one. It is
-stored only until you close this tab.</small></p>
-</section>`
-
 const announceUrlsHtml = (urls: readonly string[]): string =>
   `<p>Add each URL to your torrent as a separate tier. The last one is for WebTorrent clients.</p>
-${urls.map((url) => `<p class="url"><code>${escapeHtml(url)}</code></p>`).join('\n')}`
+${urls.map((url) => `<code>${escapeHtml(url)}</code>`).join('\n')}`
 
 /**
  * Notice that replaces the announce URLs when passkeys are required, because URLs without one would not work.
@@ -166,9 +97,7 @@ ${readinessHtml(ready)}
 <h2>Announce URLs</h2>
 ${stats.passkeys === 'required' ? PRIVATE_TRACKER_NOTICE : announceUrlsHtml(urls)}
 ${rows.length === 0 ? '' : `<h2>Current activity</h2>\n${statisticsListHtml(rows.map((key) => [key, stats[key]]))}`}
-${SWARMS_SECTION_HTML}
-${footerHtml(version)}
-<script>${START_PAGE_SCRIPT}</script>`,
+${footerHtml(version)}`,
   )
 }
 
@@ -208,7 +137,8 @@ ${footerHtml(version)}`,
 }
 
 const footerHtml = (version: string): string =>
-  `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/stats">Statistics</a> <a href="/metrics">Metrics</a></nav>
+  `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/app#/cluster/swarms">Swarms</a>
+<a href="/stats">Statistics</a> <a href="/metrics">Metrics</a></nav>
 <p><small>Skep ${escapeHtml(version)}. /stats is also available as JSON.</small></p>`
 
 const statisticsListHtml = (rows: readonly (readonly [string, unknown])[]): string =>
