@@ -87,8 +87,6 @@ networkPolicy:
   enabled: true
   # -- NetworkPolicy peers that may scrape the metrics of the operator, the replicas and the agents. If empty, all sources are allowed.
   metricsFrom: []
-  # -- NetworkPolicy peers that may reach the agents' web UI if agents.webUi.service is enabled. If empty, all sources are allowed.
-  webUiFrom: []
 
 serviceMonitor:
   # -- Create Prometheus Operator monitors for the operator, all trackers that it watches, and the agents.

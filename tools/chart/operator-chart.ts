@@ -22,6 +22,7 @@ const OMITTED_VALUES = [
   'gateway',
   'networkPolicy.nodes',
   'networkPolicy.clientsFrom',
+  'networkPolicy.webUiFrom',
   'tests',
 ]
 const GENERATED_NOTICE = '# Generated from charts/skep by `npm run generate -- manifests`. Do not edit.\n'
