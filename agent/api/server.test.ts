@@ -24,6 +24,8 @@ const FAKE_AGENT_ROW = {
   dhtNodes: null,
   cluster: false,
   trackers: [],
+  categories: [],
+  reachability: { state: 'reachable', localAddress: null, mapping: null, problem: null } as const,
   downBytesPerSecond: 0,
   upBytesPerSecond: 0,
   downLimit: null,

@@ -149,7 +149,7 @@ async function acceptsConnections(port: number): Promise<boolean> {
 async function importCategories(
   { client, printToStderr }: CommandContext,
   { folderByCategory }: Profile,
-  { categories = [] }: AgentRow,
+  { categories }: AgentRow,
   mapPath: PathMapper,
 ): Promise<void> {
   for (const [name, folder] of folderByCategory)

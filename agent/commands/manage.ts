@@ -229,7 +229,7 @@ async function runCategoryCommand(context: CommandContext, name?: string, ...arg
   if (move && args.length === 0) throw new UsageError('--move needs a category and at least one torrent')
   const before = await client.request({ command: 'list' })
   const selected = selectTorrents(args, before.torrents)
-  const isNew = !before.agent.categories?.some((known) => known.name === name)
+  const isNew = !before.agent.categories.some((known) => known.name === name)
   if (category !== null && remove) await client.request({ command: 'remove-category', name: category })
   else if (category !== null && (folder !== undefined || isNew))
     await client.request({
@@ -247,7 +247,7 @@ async function runCategoryCommand(context: CommandContext, name?: string, ...arg
     return
   }
   const { agent, torrents } = await client.request({ command: 'list' })
-  const { categories = [] } = agent
+  const { categories } = agent
   const lines = categories.map(({ name, folder }) => {
     const count = torrents.filter((row) => row.category === name).length
     return `${name}: ${formatCount(count, 'torrent')}, ${folder ?? 'default directory'}`

@@ -1,6 +1,5 @@
 // The read-only commands `skep agent list`, `show`, `network` and `media`.
 
-import { UsageError } from '@skep/cli/command.ts'
 import { outputWidth } from '@skep/cli/terminal/table.ts'
 import type { ListResult } from '@skep/wire/agent/control.ts'
 import { formatAgentSummary, formatProgressLine, formatTorrentDetails, formatTorrentTable } from './format.ts'
@@ -89,10 +88,7 @@ async function runShowCommand(context: CommandContext, arg = ''): Promise<void> 
 }
 
 async function runNetworkCommand(context: CommandContext): Promise<void> {
-  const { reachability, listenPort, version, cluster } = (await context.client.request({ command: 'list' }))
-    .agent
-  if (reachability === undefined)
-    throw new UsageError(`the agent (version ${version}) does not report its reachability; upgrade it`)
+  const { reachability, listenPort, cluster } = (await context.client.request({ command: 'list' })).agent
   context.printResult({ ...reachability, listenPort }, formatReachability(reachability, listenPort, cluster))
 }
 

@@ -156,7 +156,7 @@ export class TorrentListing {
 
   /** Returns the categories and tags, and records their changes for the response `rid`. */
   private refreshGroups(rid: number): object {
-    const { categories = [] } = this.backend.agent.getAgentRow()
+    const { categories } = this.backend.agent.getAgentRow()
     const names = { categories: categories.map(({ name }) => name), tags: this.backend.listTags() }
     const groups = { categories: categoryMap(categories), tags: names.tags }
     const json = JSON.stringify(groups)

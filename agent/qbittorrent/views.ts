@@ -230,7 +230,7 @@ export function serverState(agent: QbittorrentAgent): object {
     peers += torrent.peers
   }
   return {
-    connection_status: row.reachability?.state === 'reachable' ? 'connected' : 'firewalled',
+    connection_status: row.reachability.state === 'reachable' ? 'connected' : 'firewalled',
     dht_nodes: row.dhtNodes ?? 0,
     dl_info_data: totals.downloadedBytes,
     up_info_data: totals.uploadedBytes,

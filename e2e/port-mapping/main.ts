@@ -41,7 +41,7 @@ type Client = { request(command: { command: 'list' }): Promise<ListResult> }
 const waitForState = (client: Client, state: ReachabilityState) =>
   until(`the state ${state}`, TIMEOUT_MS, async () => {
     const { reachability } = (await client.request({ command: 'list' })).agent
-    return reachability?.state === state && reachability
+    return reachability.state === state && reachability
   })
 
 /** The programs of one scenario. */

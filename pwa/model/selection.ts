@@ -41,11 +41,8 @@ const isActive = (row: TorrentRow): boolean => row.downBytesPerSecond + row.upBy
 export const trackerHostOf = ({ tracker }: TorrentRow): string =>
   tracker?.replace(/^\w+:\/\/|:\d+$/g, '') ?? ''
 
-/** Rows of older agents, and those that older versions cached, lack some of these fields. */
 const groupsOf = (row: TorrentRow, grouping: Grouping): readonly string[] =>
-  grouping === 'label'
-    ? (row.labels ?? [])
-    : [grouping === 'tracker' ? trackerHostOf(row) : (row.category ?? '')]
+  grouping === 'label' ? row.labels : [grouping === 'tracker' ? trackerHostOf(row) : (row.category ?? '')]
 
 export const hasProblem = (row: TorrentRow): boolean => row.state === 'failed' || row.problem !== null
 

@@ -53,7 +53,7 @@ const rowSignals = new Map<string, Signal<TorrentRow>>()
 /** Incremented when the order or membership of the list may have changed. */
 const torrentListVersion = signal(0)
 
-export const categories = computed(() => agent.value?.categories)
+export const categories = computed(() => agent.value?.categories ?? [])
 /** The number of torrents per category, label and tracker. */
 export const groupCounts = computed(() => {
   torrentListVersion.value
@@ -62,7 +62,7 @@ export const groupCounts = computed(() => {
     category: countByGroup(
       rows,
       'category',
-      categories.value?.map(({ name }) => name),
+      categories.value.map(({ name }) => name),
     ),
     label: countByGroup(rows, 'label'),
     tracker: countByGroup(rows, 'tracker'),

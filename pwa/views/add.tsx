@@ -103,13 +103,11 @@ function AddOptionFields({
   const { start, folder = '', category = '' } = options
   return (
     <>
-      {categories.value && (
-        <CategoryInput value={category} onChange={(name) => onChange({ ...options, category: name })} />
-      )}
+      <CategoryInput value={category} onChange={(name) => onChange({ ...options, category: name })} />
       <FolderInput
         name={t.saveIn}
         value={folder}
-        placeholder={categories.value?.find(({ name }) => name === category)?.folder ?? downloadDir}
+        placeholder={categories.value.find(({ name }) => name === category)?.folder ?? downloadDir}
         onChange={(path) => onChange({ ...options, folder: path })}
       />
       <div>

@@ -80,8 +80,6 @@ export function Settings() {
 function AgentSections({ settings, set }: SettingsProps) {
   const t = lazyMessages.value
   const { alternative } = settings
-  // Agents up to 0.4.0 have only the limits and slow seeding.
-  const hasLibrarySettings = settings.queue !== undefined
   return (
     <>
       <fieldset>
@@ -111,30 +109,22 @@ function AgentSections({ settings, set }: SettingsProps) {
           }
         />
       </fieldset>
-      {hasLibrarySettings && (
-        <>
-          <Queue settings={settings} set={set} />
-          <fieldset>
-            <legend>{t.seedingGoal}</legend>
-            <GoalForm goal={settings.seedingGoal} onSave={(seedingGoal) => set({ seedingGoal })} />
-          </fieldset>
-        </>
-      )}
+      <Queue settings={settings} set={set} />
+      <fieldset>
+        <legend>{t.seedingGoal}</legend>
+        <GoalForm goal={settings.seedingGoal} onSave={(seedingGoal) => set({ seedingGoal })} />
+      </fieldset>
       <fieldset>
         <legend>{t.seeding}</legend>
         <SlowSeeding
-          rule={settings.slowSeeding ?? null}
+          rule={settings.slowSeeding}
           onChange={(slowSeeding) => set({ slowSeeding }).catch(showCommandError)}
         />
       </fieldset>
-      {hasLibrarySettings && (
-        <>
-          <Folders settings={settings} set={set} />
-          <Categories />
-          <ReplacePasskey />
-          <Network settings={settings} set={set} />
-        </>
-      )}
+      <Folders settings={settings} set={set} />
+      <Categories />
+      <ReplacePasskey />
+      <Network settings={settings} set={set} />
     </>
   )
 }
@@ -142,7 +132,7 @@ function AgentSections({ settings, set }: SettingsProps) {
 function IncomingConnections() {
   const t = lazyMessages.value
   const row = agent.value
-  if (!row?.reachability) return null
+  if (row === null) return null
   const { state, mapping } = row.reachability
   return (
     <fieldset>

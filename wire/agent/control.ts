@@ -489,13 +489,13 @@ export type AgentRow = {
   /** Number of responsive DHT nodes, or null if the DHT is disabled. */
   readonly dhtNodes: number | null
   /** Whether peers can connect to the agent. */
-  readonly reachability?: Reachability
+  readonly reachability: Reachability
   /** True if the agent runs alongside a cluster and proxies its API. */
   readonly cluster: boolean
   /** The default announce URLs of `publish`. `/…` replaces a path that can hold a passkey. */
   readonly trackers: readonly string[]
   /** The categories, sorted by name. */
-  readonly categories?: readonly Category[]
+  readonly categories: readonly Category[]
 }
 
 export type FileRow = {

@@ -98,12 +98,12 @@ export function Categories() {
   const t = lazyMessages.value
   const save = (name: string, folder: string | null) => send({ command: 'save-category', name, folder })
   const folderOf = (category: string) =>
-    categories.value?.find(({ name }) => name === category)?.folder ?? null
+    categories.value.find(({ name }) => name === category)?.folder ?? null
   return (
     <fieldset>
       <legend>{t.groupings.category}</legend>
       <p class="hint">{t.categoriesText}</p>
-      {categories.value?.map(({ name, folder }) => (
+      {categories.value.map(({ name, folder }) => (
         <FolderField key={name} name={name} value={folder} onChange={(path) => save(name, path)}>
           <ConfirmButton
             icon="remove"

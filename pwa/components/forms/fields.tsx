@@ -152,7 +152,7 @@ export function CategoryInput({ value, onChange }: InputProps) {
         onInput={({ currentTarget }) => onChange(currentTarget.value)}
       />
       <datalist id={`${id}-list`}>
-        {categories.value?.map(({ name }) => (
+        {categories.value.map(({ name }) => (
           <option key={name} value={name} />
         ))}
       </datalist>

@@ -78,7 +78,7 @@ export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
   downloaded: [6.5, AMOUNT, (row, language) => formatBytes(row.downloadedBytes, language)],
   uploaded: [5.5, AMOUNT, (row, language) => formatBytes(row.uploadedBytes, language)],
   category: [5.5, 'text', (row) => row.category],
-  label: [7, 'text', (row) => row.labels?.join(', ')],
+  label: [7, 'text', (row) => row.labels.join(', ')],
   tracker: [10, 'text', trackerHostOf],
   added: [8.75, AMOUNT, (row, language) => formatDate(row.addedAt, language)],
   completed: [8.75, AMOUNT, (row, language) => row.completedAt && formatDate(row.completedAt, language)],
