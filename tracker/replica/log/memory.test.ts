@@ -52,6 +52,17 @@ test('the loss of a synced batch is detected, even if it held only a vote', asyn
   }
 })
 
+test('the loss of any one record is detected', async () => {
+  const disk = memoryDisk()
+  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 4, 1) })
+  for (const key of disk.valuesByHexKey.keys()) {
+    const damaged = disk.crashAndReboot()
+    damaged.valuesByHexKey.delete(key)
+    await assert.rejects(openLog(damaged, DEFAULT_LOG_OPTIONS), LogDamaged, key)
+  }
+})
+
 test('the reappearance of an overwritten entry is detected', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, DEFAULT_LOG_OPTIONS)

@@ -11,7 +11,7 @@ import type { Store } from '../table/store.ts'
 
 /** Length of the time window that a connection ID is bound to, in milliseconds of cluster time. */
 export const CONNECTION_ID_WINDOW_MS = 120_000
-/** Time windows for which an ID stays valid beyond the lifetime in BEP 15, because clients keep IDs longer. */
+/** Time windows for which an ID stays valid beyond the lifetime in BEP 15, which clients exceed. */
 const GRACE_WINDOWS = 1
 
 /**

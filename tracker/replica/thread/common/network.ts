@@ -87,7 +87,7 @@ export class Network {
   readonly transport: TcpTransport
 
   /**
-   * `networkKeys` and `seedAddresses` (`--peers-file`) are consulted on each use, so that updates take effect.
+   * `networkKeys` and `seedAddresses` (`--peers-file`) are read on each use, so that updates take effect.
    * `query` handles queries until there is a member.
    */
   constructor(

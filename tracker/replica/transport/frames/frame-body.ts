@@ -9,7 +9,7 @@
 //   STREAM_ACK    u32 stream, u8 status (0 continue, 1 complete, 2 rejected), 3 zero bytes,
 //                 u32 next chunk, rejection reason
 
-import { HEADER_BYTES, newFrame, REJECTED_FRAME, readUint48, writeHeader, writeUint48 } from './frame.ts'
+import { readUint48, writeUint48 } from './frame.ts'
 
 const BATCH_ID_AND_VERDICT_BYTES = 12
 const BATCH_VERDICT_BODY_BYTES = 12
@@ -216,16 +216,6 @@ const MAX_REJECTION_MESSAGE_LENGTH = 1000
 
 export const encodeRejection = ({ message, ...rest }: Rejection): Uint8Array =>
   encodeJson({ ...rest, message: message.slice(0, MAX_REJECTION_MESSAGE_LENGTH) })
-
-/** Encodes a complete REJECTED frame, for a peer that is rejected before it has identified itself. */
-export const encodeRejectionFrame = (rejection: Rejection): Uint8Array => {
-  const body = encodeRejection(rejection)
-  const bytes = new Uint8Array(HEADER_BYTES + body.length)
-  const head = { ...newFrame(), kind: REJECTED_FRAME }
-  writeHeader(new DataView(bytes.buffer), 0, head, head, body.length)
-  bytes.set(body, HEADER_BYTES)
-  return bytes
-}
 
 export const decodeRejection = (body: Uint8Array): Rejection | null => {
   const r = parseJsonObject(body)
