@@ -1,9 +1,7 @@
 // Creates a torrent from a file or directory. It lists the files, hashes them on all cores, and returns the
 // paths to seed from. Creation fails if a file changes during hashing or if there would be too many pieces.
 
-import { createHash } from 'node:crypto'
 import { basename, dirname, join } from 'node:path'
-import type { Hash } from '../../wire/bittorrent/contents.ts'
 import { NODE_BYTES } from '../../wire/bittorrent/merkle.ts'
 import { type Metainfo, readMetainfo } from '../../wire/bittorrent/metainfo.ts'
 import { statRegularFiles } from '../storage/fs/file-state.ts'
@@ -12,6 +10,7 @@ import { FileLayout } from '../storage/fs/layout.ts'
 import { FileGuard } from '../storage/guard/guard.ts'
 import { OwnershipLedger } from '../storage/guard/ledger.ts'
 import { LedgerRegistry } from '../storage/guard/registry.ts'
+import { hash } from '../storage/hashing/hash.ts'
 import { HASH_BYTES_BY_KIND } from '../storage/hashing/job.ts'
 import type { HashPool } from '../storage/hashing/pool.ts'
 import { hashPieces } from '../storage/io/check.ts'
@@ -27,9 +26,9 @@ import {
   type TorrentVersion,
 } from './info.ts'
 
-export type CreateTorrentOptions = {
-  readonly [Word in keyof TorrentFields]?: TorrentFields[Word] | undefined
-} & {
+export type CreateTorrentOptions = TorrentFields & {
+  /** By default, the last component of `path`. */
+  readonly name?: string | undefined
   /** The file or directory, with symbolic links resolved. */
   readonly path: string
   readonly version: TorrentVersion
@@ -61,8 +60,6 @@ export type CreatedTorrent = {
 }
 
 const MAX_OPEN_FILES = 64
-
-const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 
 /** Creates a torrent. For invalid input, returns `ok: false` with a message for the user. */
 export async function createTorrent(
@@ -98,16 +95,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   const hashes = await hashAllPieces(options, layout, sourcePaths)
   for (const file of sources.files)
     if (hasFileChanged(path, file)) throw fileChangedError(join(path, ...file.path))
-  const fields: TorrentFields = {
-    name,
-    private: options.private ?? false,
-    trackerTiers: options.trackerTiers ?? [],
-    webSeeds: options.webSeeds ?? [],
-    comment: options.comment,
-    createdBy: options.createdBy,
-    createdAtUnixSeconds: options.createdAtUnixSeconds,
-  }
-  const torrentFileBytes = encodeTorrentFile(layout.contents, hashes, fields, hash)
+  const torrentFileBytes = encodeTorrentFile(layout.contents, hashes, options, hash)
   const read = readMetainfo(torrentFileBytes, hash)
   if (!read.ok) throw new InvalidSourceError(`cannot create a torrent from ${path}: ${read.reason}`)
   const { metainfo } = read
@@ -176,11 +164,11 @@ async function hashAllPieces(
   }))
   const knownStats = await statRegularFiles(files.map((_, file) => ledger.pathOf(file)))
   const guard = new FileGuard(ledger, { registry: new LedgerRegistry(), fileHandles }, '', knownStats)
-  const folder = new TorrentFileSet(layout, { fileHandles, preallocate: null }, guard)
+  const fileSet = new TorrentFileSet(layout, { fileHandles, preallocate: null }, guard)
   let [done, reported] = [0, 0]
   let unread = -1
   await hashPieces({
-    fileSet: folder,
+    fileSet,
     hashPool,
     signal,
     pieceIndexes: Uint32Array.from({ length: piecesCount }, (_, piece) => piece),

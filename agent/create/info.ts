@@ -19,17 +19,16 @@ import type { SourceListing } from './files.ts'
 
 export type TorrentVersion = 'v1' | 'v2' | 'hybrid'
 
-/** The fields of a torrent other than its files. */
+/** The fields of a torrent other than its name and its files. */
 export type TorrentFields = {
-  readonly name: string
-  readonly private: boolean
+  readonly private?: boolean
   /** Tracker announce URLs, grouped into tiers (BEP 12). */
-  readonly trackerTiers: readonly (readonly string[])[]
-  readonly webSeeds: readonly string[]
-  readonly comment: string | undefined
-  readonly createdBy: string | undefined
+  readonly trackerTiers?: readonly (readonly string[])[]
+  readonly webSeeds?: readonly string[]
+  readonly comment?: string | undefined
+  readonly createdBy?: string
   /** The torrent's `creation date`, as Unix time in seconds. */
-  readonly createdAtUnixSeconds: number | undefined
+  readonly createdAtUnixSeconds?: number
 }
 
 const SHA1_BYTES = 20
@@ -118,11 +117,11 @@ export function encodeTorrentFile(
   fields: TorrentFields,
   hash: Hash,
 ): Uint8Array {
-  const { trackerTiers, webSeeds, comment, createdBy, createdAtUnixSeconds } = fields
+  const { trackerTiers = [], webSeeds = [], comment, createdBy, createdAtUnixSeconds } = fields
   const layers = new Map<string, Uint8Array>()
   const urls = trackerTiers.flat()
   const info = {
-    name: fields.name,
+    name: contents.name,
     'piece length': contents.pieceLengthBytes,
     private: fields.private ? 1 : undefined,
     ...(sha1 === null ? {} : { pieces: sha1, ...buildV1FileFields(contents) }),

@@ -96,10 +96,7 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
 export const parseRetryAfterSeconds = ({ headers }: IncomingMessage): number | null =>
   /^\d{1,9}$/.test(headers['retry-after'] ?? '') ? Number(headers['retry-after']) : null
 
-export type HttpRequestOptions = Pick<
-  FetchLimits,
-  'addressPolicy' | 'family' | 'headers' | 'postBody' | 'httpAgents'
-> & {
+export type HttpRequestOptions = Omit<FetchLimits, 'maxBytes' | 'timeoutMs'> & {
   readonly signal: AbortSignal
 }
 

@@ -174,14 +174,6 @@ export class TorrentRun extends Swarm implements PeerOwner {
     return this.store.scanFilesForChanges(limit)
   }
 
-  pause(): void {
-    this.handleEvent({ kind: 'pause' })
-  }
-
-  resume(): void {
-    this.handleEvent({ kind: 'resume' })
-  }
-
   async stop(): Promise<void> {
     this.stopNewConnections()
     for (const connection of [...this.connections.values()]) connection.close('the torrent stopped')

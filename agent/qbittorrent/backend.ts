@@ -2,37 +2,22 @@
 // one from a WebSocket.
 
 import type { Logger } from '@skep/cli/log.ts'
-import {
-  type CommandInput,
-  type Results,
-  readCommand,
-  type Settings,
-  type TorrentRow,
-} from '@skep/wire/agent/control.ts'
-import type { ControlledAgent, ControlPortCommandName } from '../api/agent.ts'
+import { type CommandInput, type Results, readCommand, type TorrentRow } from '@skep/wire/agent/control.ts'
+import type { ControlPortCommandName } from '../api/agent.ts'
+import type { CommandHandler } from '../session/handlers.ts'
 import { ApiError, type Form } from './form.ts'
-
-export type QbittorrentAgent = ControlledAgent & {
-  getSettings(): Settings
-  findTorrentRow(infoHash: string): TorrentRow | undefined
-  /** Returns the row with its paths as the user spelled them. Tools compare paths as text. */
-  withGivenPaths(row: TorrentRow): TorrentRow
-  /** Returns the whole announce URLs of a torrent's own trackers. */
-  listAnnounceUrls(infoHash: string): readonly string[]
-  getTransferTotals(): { readonly downloadedBytes: number; readonly uploadedBytes: number }
-}
 
 type WithoutId<C> = C extends { command: ControlPortCommandName } ? never : Omit<C, 'id'>
 type Request = WithoutId<CommandInput>
 type ResultOf<R extends Request> = R['command'] extends keyof Results ? Results[R['command']] : null
 
 export class Backend {
-  readonly agent: QbittorrentAgent
+  readonly agent: CommandHandler
   readonly log: Logger
   /** The tags from `createTags`. Skep stores a label only with its torrents, so a restart forgets these. */
   readonly createdTags = new Set<string>()
 
-  constructor(agent: QbittorrentAgent, log: Logger) {
+  constructor(agent: CommandHandler, log: Logger) {
     this.agent = agent
     this.log = log
   }

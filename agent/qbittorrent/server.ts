@@ -10,7 +10,8 @@ import { CommandError } from '../api/auth/command-error.ts'
 import type { Principal } from '../api/auth/devices.ts'
 import { readRequestBody } from '../api/body.ts'
 import { QBITTORRENT_API_PREFIX } from '../api/server.ts'
-import { Backend, type QbittorrentAgent } from './backend.ts'
+import type { CommandHandler } from '../session/handlers.ts'
+import { Backend } from './backend.ts'
 import { type ApiResponse, createEndpoints, type Endpoint, text } from './endpoints.ts'
 import { ApiError, Form } from './form.ts'
 import { LoginRateLimit } from './login-limit.ts'
@@ -23,7 +24,7 @@ const MAX_FORM_BODY_BYTES = 8 * 1024 * 1024
 const MAX_REQUESTS_IN_FLIGHT = 64
 
 export type QbittorrentApiOptions = {
-  readonly agent: QbittorrentAgent
+  readonly agent: CommandHandler
   readonly accessControl: AccessControl
   /** True if Local Service Discovery is on. */
   readonly usesLsd: boolean

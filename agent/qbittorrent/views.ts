@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import type { Category, FileRow, PeerRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
-import type { QbittorrentAgent } from './backend.ts'
+import type { CommandHandler } from '../session/handlers.ts'
 
 const UNKNOWN_ETA_SECONDS = 8_640_000
 /** The values of a share limit that mean "use the global limit" and "no limit". */
@@ -116,7 +116,7 @@ export function timeFields(row: TorrentRow, globalGoal: SeedingGoal, nowMs: numb
 }
 
 /** Returns the response of `torrents/properties`. */
-export function torrentProperties(agent: QbittorrentAgent, row: TorrentRow, nowMs: number): object {
+export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs: number): object {
   const {
     info,
     pieces,
@@ -221,7 +221,7 @@ export const categoryMap = (categories: readonly Category[] = []): object =>
   Object.fromEntries(categories.map(({ name, folder }) => [name, { name, savePath: folder ?? '' }]))
 
 /** Returns the response of `transfer/info`, which is also the `server_state` of `sync/maindata`. */
-export function serverState(agent: QbittorrentAgent): object {
+export function serverState(agent: CommandHandler): object {
   const [row, totals, { queue }] = [agent.getAgentRow(), agent.getTransferTotals(), agent.getSettings()]
   let [downloaded, uploaded, peers] = [0, 0, 0]
   for (const torrent of agent.listTorrentRows()) {

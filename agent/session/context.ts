@@ -1,7 +1,6 @@
 // The type of the services that all torrents in a session share.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { Settings } from '@skep/wire/agent/control.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
 import type { DatasetAccess } from '../discovery/dataset-access.ts'
@@ -39,8 +38,6 @@ export type SessionContext = {
   readonly xsDownloadLimit: ConcurrencyLimit
   /** The DHT node, or null if there is no UDP port. It is silent while its mode is `off`. */
   readonly dht: Dht | null
-  /** Changes the DHT mode. Without a UDP port, it does nothing. */
-  readonly setDhtMode: (mode: Settings['dht']) => void
   readonly hooks: Hooks
   /** Local service discovery (BEP 14), or null if it is disabled. */
   readonly lsd: LocalServiceDiscovery | null

@@ -91,6 +91,7 @@ export class CommandHandler implements ControlledAgent {
     return this.session.torrents.get(infoHash)?.toStatusRow()
   }
 
+  /** Returns the row with its paths as the user spelled them. Tools compare paths as text. */
   withGivenPaths(row: TorrentRow): TorrentRow {
     const { allowedPaths } = this.session
     const dirs = this.session.torrents.get(row.infoHash)?.record.givenFolders ?? []
@@ -366,7 +367,6 @@ export class CommandHandler implements ControlledAgent {
   ): Promise<Results['publish']> {
     const { session } = this
     const { allowedPaths, context } = session
-    const { name, comment, pieceLengthBytes } = command
     // The web UI sends the agent's own trackers back with their passkeys hidden, so restore the full URLs.
     const trackers = (command.trackers ?? []).map((url) =>
       url.endsWith(HIDDEN_URL_PATH_PLACEHOLDER)
@@ -389,13 +389,8 @@ export class CommandHandler implements ControlledAgent {
       )
     const hashingStartedAtMs = Date.now()
     const created = await createTorrent({
+      ...command,
       path,
-      version: command.version,
-      private: command.private,
-      webSeeds: command.webSeeds,
-      name,
-      comment,
-      pieceLengthBytes,
       onProgress,
       signal: this.options.signal,
       hashPool: context.peerManager.disk.hashPool,

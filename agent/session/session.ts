@@ -297,7 +297,7 @@ export class Session {
    * run. The caller checks the directories.
    */
   async updateSettings(changed: SettingsUpdate): Promise<void> {
-    const { dht, peerManager, setListenPort, setDhtMode } = this.context
+    const { dht, peerManager, setListenPort } = this.context
     if (dht === null && (changed.dht ?? 'off') !== 'off' && changed.dht !== this.settingsStore.settings.dht)
       throw new CommandError(
         'impossible',
@@ -305,7 +305,8 @@ export class Session {
       )
     if (changed.listenPort !== undefined) await setListenPort(changed.listenPort)
     const saved = this.settingsStore.update(changed)
-    if (changed.dht !== undefined) setDhtMode(changed.dht)
+    if (changed.dht !== undefined) dht?.setMode(changed.dht)
+    peerManager.dht = dht?.isEnabled ? dht : null
     peerManager.connectionManager.encryption = this.settingsStore.settings.encryption
     this.tick()
     await saved

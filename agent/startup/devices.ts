@@ -4,9 +4,9 @@
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
-import { CommandError } from '../api/auth/command-error.ts'
 import { DeviceRegistry, type StoredDevice } from '../api/auth/devices.ts'
-import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import { writeStateFile } from '../session/state/state-store.ts'
+import { readFileIfExists } from '../storage/fs/state-files.ts'
 
 const DEVICES_FILE = 'devices.json'
 
@@ -23,10 +23,7 @@ export async function loadPairedDevices(
   const text = await readFileIfExists(path)
   return new DeviceRegistry({
     stored: text === null ? [] : parseDevicesFile(String(text), path),
-    saveDevices: (devices) =>
-      writeFileAtomic(path, `${JSON.stringify(devices, null, 1)}\n`).catch(({ message }: Error) => {
-        throw new CommandError('impossible', `cannot save the device list: ${message}`)
-      }),
+    saveDevices: (devices) => writeStateFile(path, `${JSON.stringify(devices, null, 1)}\n`),
     onDeviceChange(device, change) {
       log.info({ device }, `device ${change}`)
       if (change === 'revoked') onRevoked(device)

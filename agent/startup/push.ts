@@ -6,11 +6,11 @@ import { UsageError } from '@skep/cli/command.ts'
 import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import { pushAddressPolicy } from '@skep/wire/agent/push.ts'
 import type { ControlledAgent } from '../api/agent.ts'
-import { CommandError } from '../api/auth/command-error.ts'
 import type { Network } from '../network/network.ts'
 import { NotificationDetector } from '../push/events.ts'
 import { PushNotifier, type StoredPushState } from '../push/subscriptions.ts'
-import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import { writeStateFile } from '../session/state/state-store.ts'
+import { readFileIfExists } from '../storage/fs/state-files.ts'
 import type { StartupContext } from './agent.ts'
 
 const PUSH_STATE_FILE = 'push.json'
@@ -27,10 +27,7 @@ export async function openPushNotifier(
   const text = await readFileIfExists(path)
   const notifier = new PushNotifier({
     storedState: text === null ? null : parsePushState(String(text), path),
-    save: (state) =>
-      writeFileAtomic(path, `${JSON.stringify(state, null, 1)}\n`).catch(({ message }: Error) => {
-        throw new CommandError('impossible', `cannot save the push subscriptions: ${message}`)
-      }),
+    save: (state) => writeStateFile(path, `${JSON.stringify(state, null, 1)}\n`),
     contact: config.pushContact,
     agentName: config.name,
     checkAddress: pushAddressPolicy(config.pushServices, agentOptionName('push-services')),

@@ -106,7 +106,7 @@ export async function openSharedServices(
     datasetAccess: new DatasetAccess(await loadOrCreateControlToken(config), config.internalOrigins, network),
     userAgent,
     xsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
-    ...(await startDht(context, network, udpPort, peerManager)),
+    dht: udpPort && (await startDht(context, network, udpPort, peerManager)),
     hooks: new Hooks({ targets, network, userAgent, log }),
     recordStore: new TorrentRecordStore(config.dataDir),
     extraTrackerUrls: config.trackers,
@@ -122,32 +122,30 @@ function startPeerManager(
     { flagName: 'listen-port', port: config.listenPort, isDefaultPort: isOptionAtDefault('listenPort') },
     log,
     (listenPort) =>
-      openPeerListener(
-        {
-          disk,
-          network,
-          listenPort,
-          version,
-          agentName: config.name ?? '',
-          encryption: config.encryption,
-          connectionLimits: { maxConnections: config.maxConnections },
-          torrentLimits: {
-            maxConnections: config.maxTorrentConnections,
-            uploadSlots: config.uploadSlots,
-          },
+      openPeerListener({
+        disk,
+        network,
+        listenPort,
+        version,
+        agentName: config.name ?? '',
+        encryption: config.encryption,
+        connectionLimits: { maxConnections: config.maxConnections },
+        torrentLimits: {
+          maxConnections: config.maxTorrentConnections,
+          uploadSlots: config.uploadSlots,
         },
-        config.listenHost,
-      ),
+        listenHost: config.listenHost,
+      }),
   )
 }
 
 /** Opens the peer listener. Falls back from `::` to `0.0.0.0` on machines without IPv6. */
-async function openPeerListener(options: PeerManagerOptions, listenHost: string): Promise<PeerManager> {
+async function openPeerListener(options: PeerManagerOptions): Promise<PeerManager> {
   try {
-    return await openPeerManager({ ...options, listenHost })
+    return await openPeerManager(options)
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
-    if (listenHost !== '::' || (code !== 'EAFNOSUPPORT' && code !== 'EADDRNOTAVAIL')) throw error
+    if (options.listenHost !== '::' || (code !== 'EAFNOSUPPORT' && code !== 'EADDRNOTAVAIL')) throw error
     return await openPeerManager({ ...options, listenHost: '0.0.0.0' })
   }
 }
@@ -170,15 +168,14 @@ function openUdpPort({ config, log }: StartupContext, network: Network, listenPo
   return null
 }
 
-/** Opens the DHT if there is a UDP port, even in the mode `off`, so that it can be turned on at run time. */
+/** Opens the DHT, even in the mode `off`, so that it can be turned on at run time. */
 async function startDht(
   { config, log, shutdownCleanups }: StartupContext,
   network: Network,
-  udpPort: UdpPort | null,
+  udpPort: UdpPort,
   peers: PeerManager,
-): Promise<Pick<SessionContext, 'dht' | 'setDhtMode'>> {
+): Promise<Dht> {
   const { dht: mode, dhtBootstrap, dataDir } = config
-  if (udpPort === null) return { dht: null, setDhtMode: () => {} }
   const path = join(dataDir, 'dht')
   const dht = new Dht({
     network,
@@ -189,11 +186,7 @@ async function startDht(
     readOnly: config.dhtReadOnly || network.isProxied,
     bootstrapHostPorts: dhtBootstrap.length > 0 ? dhtBootstrap : DEFAULT_BOOTSTRAP_NODES,
   })
-  const setDhtMode: SessionContext['setDhtMode'] = (mode) => {
-    dht.setMode(mode)
-    peers.dht = dht.isEnabled ? dht : null
-  }
-  setDhtMode(mode)
+  if (dht.isEnabled) peers.dht = dht
   const save = async (): Promise<void> => {
     if (!dht.isEnabled) return
     await writeFileAtomic(path, dht.encodeState()).catch((error: Error) =>
@@ -206,5 +199,5 @@ async function startDht(
     await save()
     dht.close()
   })
-  return { dht, setDhtMode }
+  return dht
 }

@@ -27,11 +27,10 @@ export async function openTrackerCache({ config, log }: StartupContext): Promise
   const path = join(config.dataDir, 'found-trackers.json')
   const hosts = new Set(config.trackers.map((url) => hostPortOf(url)?.host))
   const saved = await readCacheFile(path).catch((): SavedTrackerCache => ({ names: {}, tiers: [] }))
-  let writing = Promise.resolve()
   const save = (): void => {
-    writing = writing
-      .then(() => writeFileAtomic(path, JSON.stringify({ names: saved.names, tiers: saved.tiers })))
-      .catch((error: Error) => log.warn({ reason: error.message }, 'cannot save the discovered trackers'))
+    writeFileAtomic(path, JSON.stringify(saved)).catch((error: Error) =>
+      log.warn({ reason: error.message }, 'cannot save the discovered trackers'),
+    )
   }
   return {
     ...saved,

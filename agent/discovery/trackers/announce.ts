@@ -215,11 +215,7 @@ function announceUdp(
       else {
         const { intervalSeconds, seeders, leechers, peers } = outcome.response
         const isConfigured = context.addressPolicy.isAllowlisted(hostPortOf(params.url)!)
-        const returnedPeerCount = deliverAndCountUsablePeers(
-          { ...params, isConfigured },
-          peers,
-          outcome.from.address,
-        )
+        const returnedPeerCount = deliverPeers({ ...params, isConfigured }, peers, outcome.from.address)
         resolve({
           kind: 'success',
           intervalSeconds,
@@ -249,7 +245,6 @@ function buildUdpAnnounceRequest(
   transactionId: number,
 ): Request {
   const { pathname, search } = new URL(url)
-  const { announceKey } = context
   const request: Request = {
     kind: 'announce',
     connectionId,
@@ -257,7 +252,7 @@ function buildUdpAnnounceRequest(
     infoHash,
     peerId,
     port,
-    key: announceKey,
+    key: context.announceKey,
     ip: 0,
     uploaded: BigInt(stats.uploaded),
     downloaded: BigInt(stats.downloaded),
@@ -285,8 +280,7 @@ async function announceHttp(
   const id = trackerIds.get(targetKey)
   const announce = `${withoutFragment}${withoutFragment.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
   const fetched = await fetchWithLimits(params.signer?.signUrl(announce) ?? announce, {
-    addressPolicy: context.addressPolicy,
-    httpAgents: context.httpAgents,
+    ...context,
     family,
     signal,
     timeoutMs: HTTP_TIMEOUT_MS,
@@ -350,14 +344,13 @@ export function interpretHttpResponse(
     seeders: reply.complete ?? 0,
     leechers: reply.incomplete ?? 0,
     returnedPeerCount:
-      deliverAndCountUsablePeers(params, reply.peers, serverAddress) +
-      params.resolvePeerHostNames(reply.peers),
+      deliverPeers(params, reply.peers, serverAddress) + params.resolvePeerHostNames(reply.peers),
     trackerEndpoint: params.trackerEndpoint,
   }
 }
 
 /** Passes the tracker's peers that the address policy allows to `onPeers`, and returns their number. */
-function deliverAndCountUsablePeers(
+function deliverPeers(
   params: Pick<HttpReplyContext, 'event' | 'onPeers' | 'isConfigured'>,
   peers: readonly Peer[],
   from: string,

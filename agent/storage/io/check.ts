@@ -3,7 +3,6 @@
 
 import { HASH_BYTES_BY_KIND, type HashKind } from '../hashing/job.ts'
 import type { HashPool } from '../hashing/pool.ts'
-import type { PieceVerifier } from './digest.ts'
 import type { TorrentFileSet } from './file-set.ts'
 
 /**
@@ -24,20 +23,6 @@ export type HashPiecesOptions = {
   /** Called once per piece, in any order. The hash is null if the piece could not be read completely. */
   onHashed(piece: number, hash: Uint8Array | null): void
 }
-
-export type VerifyPiecesOptions = Omit<HashPiecesOptions, 'hashKind' | 'onHashed'> & {
-  readonly verifier: PieceVerifier
-  /** Called once per piece, in any order, with whether its hash matches. */
-  onChecked(piece: number, matches: boolean): void
-}
-
-/** Hashes pieces and compares them with their expected hashes. */
-export const verifyPieces = ({ verifier, onChecked, ...options }: VerifyPiecesOptions): Promise<void> =>
-  hashPieces({
-    ...options,
-    hashKind: verifier.hashKind,
-    onHashed: (piece, hash) => onChecked(piece, verifier.matchesExpectedHash(piece, hash)),
-  })
 
 /** Hashes pieces from disk. Resolves when all are hashed, or shortly after `signal` aborts. */
 export async function hashPieces(options: HashPiecesOptions): Promise<void> {

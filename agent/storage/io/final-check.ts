@@ -5,12 +5,14 @@
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'
 import { sleepUnlessAborted } from '../fs/sleep.ts'
-import { type VerifyPiecesOptions, verifyPieces } from './check.ts'
+import { type HashPiecesOptions, hashPieces } from './check.ts'
+import type { PieceVerifier } from './digest.ts'
 
 /** Delay before a changed or missing file is checked again, in case its disk was only briefly unmounted. */
 const CHANGED_FILE_RETRY_DELAY_MS = 1000
 
-export type CompletedFileCheckOptions = Omit<VerifyPiecesOptions, 'pieceIndexes' | 'onChecked'> & {
+export type CompletedFileCheckOptions = Pick<HashPiecesOptions, 'fileSet' | 'hashPool' | 'signal'> & {
+  readonly verifier: PieceVerifier
   hasPiece(piece: number): boolean
   /** True if this process has already hashed the piece. */
   wasHashedByThisProcess(piece: number): boolean
@@ -130,11 +132,13 @@ export class CompletedFileCheck {
     const failedPieces: number[] = []
     let count = 0
     this.progressFraction = 0
-    await verifyPieces({
+    const { verifier } = this.options
+    await hashPieces({
       ...this.options,
       pieceIndexes: [...pieces],
-      onChecked: (piece, matches) => {
-        if (!matches) failedPieces.push(piece)
+      hashKind: verifier.hashKind,
+      onHashed: (piece, hash) => {
+        if (!verifier.matchesExpectedHash(piece, hash)) failedPieces.push(piece)
         this.progressFraction = ++count / pieces.size
       },
     })

@@ -1,7 +1,7 @@
 // Compares resume data with the current state of the files. Pieces of unchanged files are trusted, and all
 // other pieces that can be read must be hashed.
 
-import { hasBit } from '../../torrent/state/bitfield.ts'
+import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileStatSnapshot, isFileStatUnchanged } from '../fs/file-state.ts'
 import type { FileLayout } from '../fs/layout.ts'
 import type { ResumeData } from './resume.ts'
@@ -37,7 +37,7 @@ export function compareResumeDataWithFiles(
     )
       continue
     for (let piece = Math.max(pieces.first, last + 1); piece <= pieces.last; piece++) {
-      trustedPieces[piece >> 3]! &= ~(0x80 >> (piece & 7))
+      clearBit(trustedPieces, piece)
       if (layout.filesOverlappingPiece(piece).every((file) => stamps[storageIndexOf(file)] !== null))
         toHash.push(piece)
     }

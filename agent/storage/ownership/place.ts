@@ -4,7 +4,7 @@
 import { constants } from 'node:fs'
 import { join, sep } from 'node:path'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
-import { hasBit } from '../../torrent/state/bitfield.ts'
+import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryIdOf,
   errnoError,
@@ -257,7 +257,7 @@ export async function dropConflictsFromResumeData(
     state.fileStats[file] = null
     const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
     for (let piece = first; piece <= last; piece++) {
-      if (!hasBit(have, piece)) state.have[piece >> 3]! &= ~(0x80 >> (piece & 7))
+      if (!hasBit(have, piece)) clearBit(state.have, piece)
       state.partial.delete(piece)
       partial.delete(piece)
     }
