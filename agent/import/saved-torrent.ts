@@ -43,8 +43,8 @@ export type Progress = Pick<ImportedTorrent, 'files' | 'pieces'> & {
 export const NO_PROGRESS: Progress = { files: [], pieces: '', isComplete: false, isTrusted: true }
 
 /**
- * Returns a torrent's progress. If the format is unknown, a torrent with a completion time is expected to have
- * all pieces. Hashing then takes a difference for the user's edit, and not for a gap that may be overwritten.
+ * Returns a torrent's progress. If the format is unknown, a torrent with a completion time should have
+ * all pieces. Hashing then takes a difference for the user's edit, not for a gap that may be overwritten.
  */
 export function progressOf(
   contents: Contents,

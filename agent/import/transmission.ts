@@ -132,7 +132,7 @@ const toFilePriority = (value: Bencode | undefined): FilePriority =>
   value === 1 ? 'high' : value === -1 ? 'low' : 'normal'
 
 /**
- * Reads `blocks`, which is "all", "none" or a bitfield of 16 KiB blocks that can lack its trailing zero bytes.
+ * Reads `blocks`, which is "all", "none" or a bitfield of 16 KiB blocks that can lack trailing zeros.
  * Resume files have no version number, so any other shape counts as an unknown format.
  */
 function readPieces(resume: Dictionary, contents: Contents): PieceTest {

@@ -598,7 +598,7 @@ export type TorrentInfo = {
   readonly createdBy: string
   /** Unix time in milliseconds, or null if unknown. */
   readonly createdAt: number | null
-  /** The folder that holds the paths of `FileRow`, with a slash, or empty. It can differ from the shown name. */
+  /** The folder above the paths of `FileRow`, with a slash, or empty. It is not the display name. */
   readonly pathPrefix: string
   readonly pieceLengthBytes: number
   readonly piecesCount: number

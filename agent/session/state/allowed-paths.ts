@@ -35,7 +35,7 @@ export class AllowedPaths {
       this.realDirs.set(dir, await realPathOfExistingPrefix(dir).catch(() => dir))
   }
 
-  /** Spells a resolved path through the first of `dirs`, or else of the allowed directories, that contains it. */
+  /** Spells a resolved path through the first of `dirs` and the allowed directories that contains it. */
   asGiven(path: string, dirs: readonly string[]): string {
     for (const dir of [...dirs, ...this.allowedDirs]) {
       const real = this.realDirs.get(dir) ?? dir
