@@ -3,8 +3,7 @@
 
 import { formatRoughDuration } from '@skep/cli/options/values.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import type { Column } from '@skep/cli/terminal/table.ts'
-import { fixedWidthTable } from '@skep/cli/terminal/table.ts'
+import { type Column, fixedWidthTable } from '@skep/cli/terminal/table.ts'
 import type {
   AgentRow,
   Details,

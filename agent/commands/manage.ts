@@ -1,8 +1,13 @@
 // The `skep agent` commands for managing a library: `queue`, `goal`, `category`, `trackers`, `reannounce`,
 // `passkey` and `settings`. Without arguments that change something, each prints the current values.
 
-import type { ArgumentType } from '@skep/cli/arguments.ts'
-import { parseArgument, parseArgumentOrNone, parseChoice, WHOLE_NUMBER } from '@skep/cli/arguments.ts'
+import {
+  type ArgumentType,
+  parseArgument,
+  parseArgumentOrNone,
+  parseChoice,
+  WHOLE_NUMBER,
+} from '@skep/cli/arguments.ts'
 import { ExitError, UsageError } from '@skep/cli/command.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { formatRoughDuration, parseBytes, parseMilliseconds } from '@skep/cli/options/values.ts'

@@ -77,7 +77,7 @@ class TestNode {
         feed: this.clients,
         keepaliveMs: 1000,
         requestTimeoutMs: 3500,
-        snapshotThresholdLogBytes: 64 * 1024 * 1024,
+        snapshotLogBytes: 64 * 1024 * 1024,
         isFirstStart: incarnation === 1,
         transport: {
           send: (_, to, message) => void this.send(to, RAFT_MESSAGE_FRAME, message),
@@ -90,7 +90,6 @@ class TestNode {
         },
         snapshotTransport: {
           sendSnapshot: (to, message) => world.deliverSnapshot(this, to, Uint8Array.from(message)),
-          onSnapshotMessage: () => {},
         },
         ...world.memberOptions,
       },

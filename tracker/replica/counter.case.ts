@@ -1,13 +1,11 @@
 // Test helpers for the Raft loop: a counter state machine and a single replica, without swarms, threads or a
 // real clock.
 
-import type { Core } from '@skep/raft'
-import { loadCore } from '@skep/raft'
+import { type Core, loadCore } from '@skep/raft'
 import type { EntrySource } from './batches/source.ts'
 import { initializeLog } from './log/initialize.ts'
 import type { LogStore } from './log/log.ts'
-import type { ReplicaOptions } from './ready-loop/replica.ts'
-import { ITERATION_DID_WORK, ITERATION_IDLE, Replica } from './ready-loop/replica.ts'
+import { ITERATION_DID_WORK, ITERATION_IDLE, Replica, type ReplicaOptions } from './ready-loop/replica.ts'
 import { restoreSnapshot } from './ready-loop/snapshots.ts'
 import type { MachineSnapshot, StateMachine } from './ready-loop/state-machine.ts'
 
@@ -97,7 +95,7 @@ export const startReplica = async (
       tickMs: 100,
       electionTicks: 20,
       heartbeatTicks: 10,
-      snapshotThresholdLogBytes: 64 * 1024 * 1024,
+      snapshotLogBytes: 64 * 1024 * 1024,
       ...options,
     },
     0,

@@ -22,8 +22,6 @@ export interface SnapshotTransport {
    * `Member.reportSnapshotResult`.
    */
   sendSnapshot(to: number, message: Uint8Array): void
-  /** Handles a received MsgSnap. Call `Member.stepSnapshot` once the snapshot is complete and synced. */
-  onSnapshotMessage(from: number, message: Uint8Array): void
 }
 
 export type MemberOptions<T> = {
@@ -39,7 +37,7 @@ export type MemberOptions<T> = {
   readonly keepaliveMs: number
   /** Maximum time that a change waits to be committed. Its outcome is then reported as unknown. */
   readonly requestTimeoutMs: number
-  readonly snapshotThresholdLogBytes: number
+  readonly snapshotLogBytes: number
   /** True on the first start, when no leader's lease can depend on this member. */
   readonly isFirstStart: boolean
   /** Returns a member's leadership preference, where higher is better. Defaults to the member ID. */

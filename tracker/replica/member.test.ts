@@ -465,7 +465,7 @@ test('a new member gets a snapshot, serves as a learner, and replaces a voter', 
 })
 
 test('a follower behind the compacted log gets a snapshot and reports its own changes in it as applied', async () => {
-  const c = await Cluster.of(THREE_MEMBER_IDS, { memberOptions: { snapshotThresholdLogBytes: 4000 } })
+  const c = await Cluster.of(THREE_MEMBER_IDS, { memberOptions: { snapshotLogBytes: 4000 } })
   await waitForLeases(c)
   const value = c.submitChange(11)
   await c.runFor(3.2)

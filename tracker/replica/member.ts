@@ -266,10 +266,8 @@ export class Member<T> {
     const type = raftMessageType(frame.body)
     const { nowMs } = this
     if (this.candidacy.ignoresMessageSoonAfterRestart(type, nowMs)) return false
-    if (type === MSG_SNAP) {
-      this.options.snapshotTransport?.onSnapshotMessage(frame.from, frame.body)
-      return false
-    }
+    // A MsgSnap is valid only at the head of a stream, which carries its data.
+    if (type === MSG_SNAP) return false
     if (type === MSG_HEARTBEAT)
       this.stopAsDuplicateOrStale(staleCopyErrorFromHeartbeat(frame.body, this.raftStatus))
     if (this.duplicateOrStaleReason !== '') return false

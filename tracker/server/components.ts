@@ -4,7 +4,7 @@
 import { closeSync } from 'node:fs'
 import { networkInterfaces, totalmem } from 'node:os'
 import type { Source } from '@skep/cli/options/layers.ts'
-import { formatBytes } from '@skep/cli/options/values.ts'
+import { formatBytes, formatEndpoint } from '@skep/cli/options/values.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation.ts'
@@ -43,16 +43,19 @@ const MAX_QUEUED_WS_PEER_REFRESHES = 16_384
  * end, a message channel for WebRTC signaling, and the queues and channels to other shards.
  */
 export async function allocateSharedMemory(config: TrackerConfig) {
-  const buffer = allocateSharedStateBuffer()
-  const control = new SharedReplicaState(buffer)
-  control.setAnnounceIntervalSeconds(config.intervalSeconds)
+  const servingStateBuffer = allocateSharedStateBuffer()
+  const servingState = new SharedReplicaState(servingStateBuffer)
+  servingState.setAnnounceIntervalSeconds(config.intervalSeconds)
   const workers: FrontEndRingBuffers[] = []
   while (workers.length < config.udpWorkerCount)
     workers.push(
       allocateFrontEndRings(MAX_UNCOMMITTED_PEER_CHANGES, MAX_QUEUED_PEER_REFRESHES, await createEventFd()),
     )
   const changeRingBuffers = allocateFrontEndRings(MAX_UNCOMMITTED_PEER_CHANGES, MAX_QUEUED_PEER_REFRESHES)
-  const web = allocateFrontEndRings(MAX_UNCOMMITTED_WS_PEER_CHANGES, MAX_QUEUED_WS_PEER_REFRESHES)
+  const webSocketRingBuffers = allocateFrontEndRings(
+    MAX_UNCOMMITTED_WS_PEER_CHANGES,
+    MAX_QUEUED_WS_PEER_REFRESHES,
+  )
   const { port1, port2 } = new MessageChannel()
   const channelPorts = new MessageChannel()
   const { floodThreshold } = config
@@ -60,20 +63,25 @@ export async function allocateSharedMemory(config: TrackerConfig) {
     for (const { wakeupEventFd } of workers) if (wakeupEventFd >= 0) closeSync(wakeupEventFd)
   }
   return {
-    buffer,
-    control,
+    servingState,
     workers,
-    main: { changeRingBuffers, webSocketRingBuffers: web, replicaRelayPort: port1 },
-    relays: port2,
-    shardFrontEnds: {
-      queues: allocateForwardQueues(workers),
-      channelPort: channelPorts.port2,
-      floodThreshold,
+    forMainThread: { changeRingBuffers, webSocketRingBuffers, replicaRelayPort: port1 },
+    forReplicaThread: {
+      servingStateBuffer,
+      frontEndRingBuffers: [...workers, changeRingBuffers, webSocketRingBuffers],
+      webSocketRelayPort: port2,
+      shardFrontEnds: {
+        queues: allocateForwardQueues(workers),
+        channelPort: channelPorts.port2,
+        floodThreshold,
+      },
     },
     shardChannels: ShardChannels.overPort(channelPorts.port1),
     close,
   }
 }
+
+export type SharedMemory = Awaited<ReturnType<typeof allocateSharedMemory>>
 
 /** Returns the addresses to listen on. The default `::` is omitted if the machine has no IPv6 address. */
 export function listenHostsOf(
@@ -144,11 +152,8 @@ export const clusterOptionsOf = (
     : {
         ...config,
         address: advertisedReplicaAddressOf(config)!,
-        listenHost: config.replicaHost,
+
         joinAddresses: config.join.length > 0 ? config.join : null,
-        joinAsLearner: config.learner,
-        preferHighestIdAsLeader: config.preferHighest,
-        allowFaultInjection: config.allowFaults,
         networkKeys,
         seedAddresses,
         autoPromote: true,
@@ -171,7 +176,7 @@ export function advertisedControlAddressOf(config: TrackerConfig, port: number):
   const known = parseMemberAddress(advertisedReplicaAddressOf(config) ?? '')?.host ?? ''
   const host = controlHost === '0.0.0.0' || controlHost === '::' ? known : controlHost
   if (host === '' || (isLoopback(host) && !isLoopback(known))) return ''
-  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+  return formatEndpoint({ host, port })
 }
 
 /**

@@ -10,12 +10,12 @@ import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import type { TrackerConfig } from '../../config/types.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { ALLOW_LIST, DENY_LIST } from '../../swarm/table/access.ts'
-import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
 import { Store } from '../../swarm/table/store.ts'
-import { type ClusterStateEditor, createClusterStateEditor, type ProposeEntry } from '../control/changes.ts'
+import { type ClusterStateEditor, createClusterStateEditor } from '../control/changes.ts'
 import {
   type AccessFileWatcher,
   parseListFile,
@@ -48,10 +48,6 @@ export class InvalidListError extends ExitError {
 
 export type AccessListName = 'allow' | 'deny' | 'networks'
 
-type AccessListConfig = Pick<
-  TrackerConfig,
-  'allowListFile' | 'denyListFile' | 'denyNetworksFile' | 'dataDir'
-> & { readonly shard?: number }
 type StartupListFile = {
   readonly path: string
   readonly listName: AccessListName
@@ -62,21 +58,12 @@ type StartupListFile = {
   readonly parsedEntries: AccessListEntries
 }
 
-/** A replica whose Raft thread is running, but which does not serve clients yet. */
-type ReplicaBeforeServing = {
-  readonly swarmTableBuffers: StoreBuffers
-  readonly propose: ProposeEntry
-  status(): Promise<{ readonly role: string }>
-  readonly whenFirstServing: Promise<void>
-  readonly whenFailed: Promise<Error>
-}
-
 export type AccessFileWatchers = {
   /**
    * Commits the access lists that were read at startup, and then starts watching their files. Rejects with an
    * InvalidListError if a list cannot be applied.
    */
-  applyAndWatch(replica: ReplicaBeforeServing, signal: AbortSignal): Promise<void>
+  applyAndWatch(replica: ReplicaHandle, signal: AbortSignal): Promise<void>
   /** Returns, for each list, the reason why its file is not applied, or '' if it is applied. */
   errorsByList(): Readonly<Record<AccessListName, string>>
   stop(): void
@@ -84,7 +71,7 @@ export type AccessFileWatchers = {
 
 /** Reads the configured list files. Rejects with an InvalidListError if one is unreadable or invalid. */
 export async function loadAccessListFiles(
-  config: AccessListConfig,
+  config: TrackerConfig,
   log: Logger,
   signal: AbortSignal,
 ): Promise<AccessFileWatchers> {
@@ -94,7 +81,7 @@ export async function loadAccessListFiles(
     ['deny', config.denyListFile, DENY_LIST],
     ['networks', config.denyNetworksFile, DENIED_NETWORKS_LIST],
   ] as const)
-    if (path !== null && (config.shard ?? 0) !== 0)
+    if (path !== null && config.shard !== 0)
       log.info({ file: path }, 'ignoring the list file, because shard 0 provides the lists')
     else if (path !== null) initialLists.push(await readStartupListFile(name, path, list, signal))
   const watched = new Map<AccessListName, AccessFileWatcher>()
@@ -113,9 +100,7 @@ export async function loadAccessListFiles(
         const digestPath = join(config.dataDir, `${initial.listName}-list.seen`)
         await commitStartupList(initial, { clusterId, digestPath }, changes, replica, until, log)
         const options = {
-          path: initial.path,
-          flagName: initial.flagName,
-          entryType: initial.entryType,
+          ...initial,
           clusterId,
           digestPath,
           log,
@@ -200,7 +185,7 @@ async function commitStartupList(
   { path, listId, entryType, flagName, fileText, parsedEntries }: StartupListFile,
   digestLocation: { readonly clusterId: string; readonly digestPath: string },
   changes: ClusterStateEditor,
-  replica: ReplicaBeforeServing,
+  replica: ReplicaHandle,
   signal: AbortSignal,
   log: Logger,
 ): Promise<void> {

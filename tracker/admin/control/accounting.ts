@@ -13,7 +13,7 @@ import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { AdminChangeResult } from './changes.ts'
+import type { TableEditor } from './changes.ts'
 import { assertChangeSucceeded } from './errors.ts'
 
 const MAX_TRANSFERS_PER_PAGE = 1000
@@ -21,20 +21,14 @@ export const MAX_HYBRID_PAIRS_PER_CHANGE = 1000
 const INFO_HASH_BYTES = 20
 const CURSOR_PATTERN = /^([\da-f]{8})-([\da-f]{1,13})-([\da-f]{1,8})$/
 
-export type AccountingDependencies = {
-  readonly store: Store
-  readonly runExclusively: <T>(change: () => Promise<T>) => Promise<T>
-  readonly commitEntry: (entry: Uint8Array) => Promise<AdminChangeResult>
-}
-
-/** Returns the handlers. `dependencies` throws the client-facing error if the replica is not a member yet. */
+/** Returns the handlers. `editor` throws the client-facing error if the replica is not a member yet. */
 export function accountingHandlers(
-  dependencies: () => AccountingDependencies,
+  editor: () => TableEditor,
   allShards: () => ShardAccounting,
 ): Pick<ServiceImpl<typeof Cluster>, 'readTransfers' | 'changeHybridPairs'> {
   return {
     async readTransfers({ cursor, pageSize }) {
-      dependencies()
+      editor()
       const limit = Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE)
       const { transfers, nextCursor } = await allShards().readTransfers(cursor, limit)
       return {
@@ -46,7 +40,7 @@ export function accountingHandlers(
         })),
       }
     },
-    changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(dependencies(), pairs, remove),
+    changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(editor(), pairs, remove),
   }
 }
 
@@ -100,7 +94,7 @@ function sequenceOfCursor(feed: TransferFeed, cluster: string, cursor: string): 
 }
 
 async function changeHybridPairs(
-  { store, runExclusively, commitEntry }: AccountingDependencies,
+  { store, runExclusively, commitEntry }: TableEditor,
   pairs: readonly { readonly infoHashV1: Uint8Array; readonly infoHashV2: Uint8Array }[],
   remove: boolean,
 ): Promise<{ total: number }> {

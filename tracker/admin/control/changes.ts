@@ -18,9 +18,8 @@ import {
 } from '../../swarm/table/networks.ts'
 import { type Settings, validateSettings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { AccountingDependencies } from './accounting.ts'
 import { CredentialManager } from './credentials.ts'
-import { createRestoreFunction, type RestoreBackupFunction } from './restore.ts'
+import { createRestoreFunction } from './restore.ts'
 
 /** Outcome of an administrative change. */
 export type AdminChangeResult =
@@ -36,34 +35,20 @@ export type AdminChangeFailure = Exclude<AdminChangeResult, { kind: 'done' }>
 
 export type ProposeEntry = (entry: Uint8Array) => Promise<'committed' | 'refused' | 'unknown'>
 
-export type AccessListSummary = {
+/** The swarm table, and the functions that run changes one at a time and commit them to the Raft log. */
+export type TableEditor = {
+  readonly store: Store
+  readonly runExclusively: <T>(change: () => Promise<T>) => Promise<T>
+  readonly commitEntry: (entry: Uint8Array) => Promise<AdminChangeResult>
+}
+
+type AccessListSummary = {
   readonly active: boolean
   readonly revision: number
   readonly entries: number
 }
 
-export type ClusterStateEditor = {
-  settings(): Settings
-  changeSettings(change: Partial<Settings>): Promise<AdminChangeResult>
-  accessListSummary(list: AccessOrNetworkList): AccessListSummary
-  /** Returns an access list's sorted 20-byte entries: info hashes, or networks (wire/net/network.ts). */
-  entries(list: AccessOrNetworkList): Uint8Array[]
-  /**
-   * Changes an access list. A null `expectedRevision` skips the revision check. `hashes` holds concatenated
-   * 20-byte entries.
-   */
-  changeAccessList(
-    list: AccessOrNetworkList,
-    operation: AccessOperation,
-    expectedRevision: number | null,
-    hashes: Uint8Array,
-  ): Promise<AdminChangeResult>
-  readonly credentials: CredentialManager
-  restoreBackup: RestoreBackupFunction
-  readonly accounting: AccountingDependencies
-  /** Returns the current numbers of torrents and peers. */
-  torrentAndPeerCounts(): { readonly torrents: number; readonly peers: number }
-}
+export type ClusterStateEditor = ReturnType<typeof createClusterStateEditor>
 
 /**
  * Creates the operations that read and change the replicated settings, access lists and credentials. `store`
@@ -76,7 +61,7 @@ export function createClusterStateEditor(
   leaderHint: () => Promise<string> = async () => '',
   /** Like `leaderHint`, but for a restore, which the leader of any shard accepts. */
   restoreLeaderHint = leaderHint,
-): ClusterStateEditor {
+) {
   const commitEntry = async (entry: Uint8Array): Promise<AdminChangeResult> => {
     // Before bootstrap, the table that a change was validated against is not the cluster's state.
     const outcome = store.clusterId === '' ? 'refused' : await propose(entry)
@@ -92,22 +77,32 @@ export function createClusterStateEditor(
   return {
     credentials: new CredentialManager({ store, runExclusively, commitEntry }),
     restoreBackup: createRestoreFunction(store, propose, restoreLeaderHint),
-    accounting: { store, runExclusively, commitEntry },
-    torrentAndPeerCounts: () => ({ torrents: store.torrentCount, peers: store.peerCount }),
-    settings: () => store.settings,
-    changeSettings: (change) =>
+    store,
+    runExclusively,
+    commitEntry,
+    changeSettings: (change: Partial<Settings>): Promise<AdminChangeResult> =>
       runExclusively(async () => {
         const problem = validateSettings({ ...store.settings, ...change })
         if (problem !== null) return { kind: 'invalid', reason: problem }
         if (Object.keys(change).length === 0) return { kind: 'done' }
         return await commitEntry(settingsEntry(change))
       }),
-    accessListSummary: (list) => accessListSummaryOf(store, list),
-    entries: (list) =>
+    accessListSummary: (list: AccessOrNetworkList) => accessListSummaryOf(store, list),
+    /** Returns an access list's sorted 20-byte entries: info hashes, or networks (wire/net/network.ts). */
+    entries: (list: AccessOrNetworkList) =>
       list === DENIED_NETWORKS_LIST
         ? deniedNetworks(store)
         : readUnderSeqlock(store, () => listedInfoHashes(store, list)).sort((a, b) => Buffer.compare(a, b)),
-    changeAccessList: (list, operation, expectedRevision, hashes) =>
+    /**
+     * Changes an access list. A null `expectedRevision` skips the revision check. `hashes` holds concatenated
+     * 20-byte entries.
+     */
+    changeAccessList: (
+      list: AccessOrNetworkList,
+      operation: AccessOperation,
+      expectedRevision: number | null,
+      hashes: Uint8Array,
+    ): Promise<AdminChangeResult> =>
       runExclusively(async () => {
         const before = accessListSummaryOf(store, list)
         if (expectedRevision !== null && expectedRevision !== before.revision)

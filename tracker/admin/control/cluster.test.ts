@@ -95,11 +95,7 @@ async function startControlApi(t: TestContext) {
   }
   const startBackup = async () => ({ totalBytes: 6, chunks: chunksOf('abc', 'def') })
   const topTalkers = () => ({ networks: [], torrents: [], named: [] })
-  const shards = createShardOperations(
-    stateEditor.accounting.store,
-    new ShardChannels(() => {}),
-    async () => ({}),
-  )
+  const shards = createShardOperations(stateEditor.store, new ShardChannels(() => {}), async () => ({}))
   const member = {
     ...shards,
     topTalkers,

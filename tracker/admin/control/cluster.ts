@@ -109,11 +109,11 @@ export const clusterServiceRoutes =
           await wait(period, undefined, { signal, ref: false }).catch(() => {})
         }
       },
-      getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.settings()) }),
+      getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.store.settings) }),
       async changeSettings(request) {
         const { stateEditor } = requireMember()
         assertChangeSucceeded(await stateEditor.changeSettings(settingsChangedByRequest(request)))
-        return { settings: toSettingsMessage(stateEditor.settings()) }
+        return { settings: toSettingsMessage(stateEditor.store.settings) }
       },
       getAccess({ list }) {
         const { stateEditor } = requireMember()
@@ -136,7 +136,7 @@ export const clusterServiceRoutes =
       },
       top: () => toTopResponse(requireMember().topTalkers()),
       ...accountingHandlers(
-        () => requireMember().stateEditor.accounting,
+        () => requireMember().stateEditor,
         () => requireMember().shardAccounting,
       ),
       ...shardHandlers(() => requireMember().shardAdmin),
@@ -151,8 +151,8 @@ export const clusterServiceRoutes =
       async restoreSwarms(requests) {
         const { stateEditor } = requireMember()
         assertChangeSucceeded(await stateEditor.restoreBackup(requests))
-        const { torrents, peers } = stateEditor.torrentAndPeerCounts()
-        return { torrents: BigInt(torrents), peers: BigInt(peers) }
+        const { torrentCount, peerCount } = stateEditor.store
+        return { torrents: BigInt(torrentCount), peers: BigInt(peerCount) }
       },
       ...replicaStartStopHandlers(replica, requireMember),
     })

@@ -25,9 +25,8 @@ import {
   readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
-import type { Store } from '../../swarm/table/store.ts'
 import { includesDigest, ROOT_TOKEN_NAME, type StoredToken, tokenDigestOf } from '../auth/tokens.ts'
-import type { AdminChangeFailure, AdminChangeResult } from './changes.ts'
+import type { AdminChangeFailure, AdminChangeResult, TableEditor } from './changes.ts'
 import { type ImportBatch, type ImportProgress, importPasskeyBatch } from './passkey-import.ts'
 
 export type AddCredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
@@ -39,15 +38,6 @@ export type AddedCredential = {
   readonly kind: 'done'
   readonly credential: Credential
   readonly secretText: string
-}
-
-/** The swarm table, and the functions that run changes one at a time and commit them to the Raft log. */
-type CredentialDependencies = {
-  readonly store: Store
-  readonly runExclusively: <T>(change: () => Promise<T>) => Promise<T>
-  readonly commitEntry: (entry: Uint8Array) => Promise<AdminChangeResult>
-  /** Returns Unix time in milliseconds. */
-  readonly nowMs?: () => number
 }
 
 /** Number of random bytes in a token. */
@@ -63,18 +53,18 @@ const MAX_PAGE_SIZE = 1000
 const TOKEN_PREFIX = 'skep_'
 
 export class CredentialManager {
-  private readonly dependencies: CredentialDependencies
+  private readonly editor: TableEditor
   private tokenCache: { readonly cachedRevision: number; readonly issuedTokens: readonly Credential[] } = {
     cachedRevision: -1,
     issuedTokens: [],
   }
 
-  constructor(dependencies: CredentialDependencies) {
-    this.dependencies = dependencies
+  constructor(editor: TableEditor) {
+    this.editor = editor
   }
 
   list(kind: CredentialKind): readonly Credential[] {
-    return listCredentials(this.dependencies.store, kind)
+    return listCredentials(this.editor.store, kind)
   }
 
   /**
@@ -82,17 +72,17 @@ export class CredentialManager {
    * all passkeys or keys at once would block the event loop.
    */
   readPage(kind: 'passkey' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
-    return readCredentialPage(this.dependencies.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))
+    return readCredentialPage(this.editor.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))
   }
 
   /** Returns the credential with this name, or null if there is none. */
   findByName(kind: CredentialKind, name: string): Credential | null {
-    return findCredentialByName(this.dependencies.store, kind, normalizeName(name))
+    return findCredentialByName(this.editor.store, kind, normalizeName(name))
   }
 
   /** Looks up an issued token by its SHA-256 hash. */
   readonly findTokenByDigest = (digest: Uint8Array): StoredToken | null => {
-    const { store } = this.dependencies
+    const { store } = this.editor
     const revision = credentialsRevision(store)
     if (revision !== this.tokenCache.cachedRevision)
       this.tokenCache = { cachedRevision: revision, issuedTokens: listCredentials(store, 'token') }
@@ -104,11 +94,7 @@ export class CredentialManager {
    * yet.
    */
   secretOf(credential: Credential): string | null {
-    const {
-      generation: keyGeneration,
-      signingKey,
-      clientKeySecret,
-    } = readSigningKeys(this.dependencies.store)
+    const { generation: keyGeneration, signingKey, clientKeySecret } = readSigningKeys(this.editor.store)
     if (credential.kind === 'passkey')
       return signingKey && encodePasskey({ ...credential, signingKey, keyGeneration })
     return (
@@ -118,13 +104,13 @@ export class CredentialManager {
   }
 
   add({ lifetimeSeconds, ...fields }: AddCredentialRequest): Promise<AddedCredential | AdminChangeFailure> {
-    const { store, runExclusively, commitEntry, nowMs = Date.now } = this.dependencies
+    const { store, runExclusively, commitEntry } = this.editor
     const request = { ...fields, name: normalizeName(fields.name) }
     return runExclusively(async () => {
       const { kind, name } = request
       const token =
         kind === 'token' ? `${TOKEN_PREFIX}${randomBytes(TOKEN_RANDOM_BYTES).toString('base64url')}` : ''
-      const createdSeconds = Math.floor(nowMs() / 1000)
+      const createdSeconds = Math.floor(Date.now() / 1000)
       const expirySeconds = lifetimeSeconds === 0 ? 0 : createdSeconds + lifetimeSeconds
       const candidate = {
         ...request,
@@ -169,12 +155,12 @@ export class CredentialManager {
 
   /** Stages a batch of existing passkeys. The last batch of an import makes all of them valid. */
   importPasskeys(batch: ImportBatch): Promise<ImportProgress | AdminChangeFailure> {
-    const { store, runExclusively, commitEntry, nowMs = Date.now } = this.dependencies
-    return runExclusively(() => importPasskeyBatch(store, commitEntry, batch, Math.floor(nowMs() / 1000)))
+    const { store, runExclusively, commitEntry } = this.editor
+    return runExclusively(() => importPasskeyBatch(store, commitEntry, batch, Math.floor(Date.now() / 1000)))
   }
 
   revoke(kind: CredentialKind, name: string): Promise<AdminChangeResult> {
-    const { runExclusively, commitEntry } = this.dependencies
+    const { runExclusively, commitEntry } = this.editor
     return runExclusively(async () =>
       this.findByName(kind, name) === null
         ? notFoundFailure(kind, name)
@@ -187,13 +173,13 @@ export class CredentialManager {
    * rotation.
    */
   rotatePasskeyKey(): Promise<AdminChangeResult> {
-    const { runExclusively, commitEntry } = this.dependencies
+    const { runExclusively, commitEntry } = this.editor
     return runExclusively(() => commitEntry(rotateSigningKeyEntry({ key: randomBytes(32) })))
   }
 
   /** Generation of the current passkey signing key. */
   get passkeySigningKeyGeneration(): number {
-    return readSigningKeys(this.dependencies.store).generation
+    return readSigningKeys(this.editor.store).generation
   }
 }
 

@@ -25,17 +25,14 @@ export type RestoreChunkRequest = {
   readonly chunk: Uint8Array
   readonly chunkCount?: number | undefined
 }
-export type RestoreBackupFunction = (
-  requests: AsyncIterable<RestoreChunkRequest>,
-) => Promise<AdminChangeResult>
 
 export function createRestoreFunction(
   store: Store,
   propose: ProposeEntry,
   leaderHint: () => Promise<string>,
-): RestoreBackupFunction {
+) {
   let busy = false
-  return async (requests) => {
+  return async (requests: AsyncIterable<RestoreChunkRequest>): Promise<AdminChangeResult> => {
     if (busy)
       return {
         kind: 'refused',

@@ -7,6 +7,7 @@
 // (tracker/admin/auth/roles.ts). Body size and duration are limited, and a connection with a request in
 // progress is closed when its token is revoked.
 
+import { once } from 'node:events'
 import { createServer as createHttp1, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createHttp2, type Http2ServerRequest, type Http2ServerResponse } from 'node:http2'
 import { type AddressInfo, createServer, isIP, type Socket } from 'node:net'
@@ -105,14 +106,6 @@ export const createControlCounters = (): ControlCounters => ({
   wrongTokensLimited: 0,
 })
 
-export type ControlServer = {
-  readonly port: number
-  readonly counters: Readonly<ControlCounters>
-  /** Returns human-readable warnings. */
-  warnings(): string[]
-  stop(): Promise<void>
-}
-
 type Request = IncomingMessage | Http2ServerRequest
 type Response = ServerResponse | Http2ServerResponse
 
@@ -139,24 +132,15 @@ type Connection = {
 
 /** Starts the server. Rejects with the error of `listen`, such as EADDRINUSE. */
 export async function startControlServer(options: ControlServerOptions): Promise<ControlServer> {
-  const listener = new ControlApiServer(options)
-  const { server } = listener
-  await new Promise<void>((resolve, reject) => {
-    server.once('error', reject)
-    server.listen(options.controlPort, options.controlHost, () => {
-      server.off('error', reject)
-      resolve()
-    })
-  })
-  return {
-    port: (server.address() as AddressInfo).port,
-    counters: listener.counters,
-    warnings: () => listener.invalidTokenLimiter.warnings(),
-    stop: () => listener.stop(),
-  }
+  const listener = new ControlServer(options)
+  await once(listener.server.listen(options.controlPort, options.controlHost), 'listening')
+  listener.port = (listener.server.address() as AddressInfo).port
+  return listener
 }
 
-class ControlApiServer {
+export class ControlServer {
+  /** The bound port, once the server listens. */
+  port = 0
   readonly counters = createControlCounters()
   readonly invalidTokenLimiter = new InvalidTokenLimiter(monotonicMs)
   readonly server = createServer((socket) => this.onConnection(socket))
@@ -211,6 +195,11 @@ class ControlApiServer {
       requestGate: createAuditingPermissionCheck(options.onAuditRecord),
       interceptors: [createAuditInterceptor(options.onAuditRecord)],
     })
+  }
+
+  /** Returns human-readable warnings. */
+  warnings(): string[] {
+    return this.invalidTokenLimiter.warnings()
   }
 
   stop(): Promise<void> {

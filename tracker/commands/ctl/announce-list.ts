@@ -7,9 +7,9 @@ import { parseChoice } from '@skep/cli/arguments.ts'
 import { ExitError, UsageError } from '@skep/cli/command.ts'
 import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
 import { formatTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
-import type { AnnounceEndpoint } from './common/endpoints.ts'
 import {
   ANNOUNCE_PROTOCOLS,
+  type AnnounceEndpoint,
   announcePortsOf,
   announceTiersOf,
   clusterAnnounceTiers,

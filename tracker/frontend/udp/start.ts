@@ -48,7 +48,7 @@ export type UdpOptions = {
   readonly port: number
   /** The port for proxies, which the first worker serves. Disabled by default. */
   readonly proxied?: ProxyPortOptions | null
-  readonly storeBuffers: StoreBuffers
+  readonly store: StoreBuffers
   /**
    * Shared memory through which the replica thread reports its state and read lease (`SharedReplicaState`).
    */
@@ -162,7 +162,7 @@ const workerConfigFor = (
   proxied: i === 0 ? (options.proxied ?? null) : null,
   reusePort: options.ringBuffersByWorker.length > 1,
   seed: randomInt(1, 2 ** 31),
-  store: options.storeBuffers,
+  store: options.store,
   replicaStatus: options.replicaStatus,
   changeRingBuffers: options.ringBuffersByWorker[i]!,
   forwardQueue: options.forwardQueues?.[i] ?? null,

@@ -13,8 +13,7 @@ import { openLog } from '../log/store.ts'
 import { ITERATION_AWAITS_WRITE, ITERATION_IDLE, Replica } from '../ready-loop/replica.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../snapshot/streams.ts'
-import type { OutgoingStream } from '../transport/frames/types.ts'
-import { StreamFailed } from '../transport/frames/types.ts'
+import { type OutgoingStream, StreamFailed } from '../transport/frames/types.ts'
 import type { Identity } from './bootstrap/decide.ts'
 import { initialDirectory, initLogForIdentity } from './bootstrap/flow.ts'
 import { MembershipController } from './controller.ts'
@@ -112,7 +111,7 @@ export class TestNode {
         tickMs: TICK_MS,
         electionTicks: 10,
         heartbeatTicks: 1,
-        snapshotThresholdLogBytes: group.snapshotThresholdLogBytes,
+        snapshotLogBytes: group.snapshotLogBytes,
         transport: { send: (_g, to, message) => this.send(to, message) },
       },
       group.nowMs,
@@ -201,7 +200,7 @@ export class TestCluster {
   messagesInFlight: { from: number; to: number; message: Uint8Array }[] = []
   nowMs = 0
   maxVoters = 5
-  snapshotThresholdLogBytes = 1024 * 1024
+  snapshotLogBytes = 1024 * 1024
   /** If true, members are promoted and demoted automatically to keep the number of voters odd. */
   autoPromoteLearners = true
   /** For each upcoming snapshot stream, the number of parts after which the test breaks it. */

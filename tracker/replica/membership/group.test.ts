@@ -108,7 +108,7 @@ test('a snapshot transfer completes despite repeatedly broken streams', async ()
 
 test('a member behind the compacted log gets a snapshot while writes continue', async () => {
   const g = await startThreeMemberGroup()
-  g.snapshotThresholdLogBytes = 2000
+  g.snapshotLogBytes = 2000
   for (const id of [1, 2, 3]) await g.restart(id)
   await g.electLeader()
   const away = [1, 2, 3].find((id) => id !== g.leader!.id)!

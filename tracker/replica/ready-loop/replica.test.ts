@@ -73,7 +73,7 @@ test('after a crash at any step, the recovered log is a prefix that includes all
     for (const kept of [false, true]) {
       const disk = memoryDisk()
       const w = await startReplica(await openLog(disk, DEFAULT_LOG_OPTIONS), {
-        snapshotThresholdLogBytes: 200,
+        snapshotLogBytes: 200,
       })
       w.entrySource.numbersToPropose = [1, 10, 100, 1000, 10_000]
       for (let step = 0; step < stop; step++) {
@@ -101,7 +101,7 @@ test('after a crash at any step, the recovered log is a prefix that includes all
 test('a long log is compacted into a snapshot under load, and a restart resumes from it', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
-  const w = await startReplica(log, { snapshotThresholdLogBytes: 4000 })
+  const w = await startReplica(log, { snapshotLogBytes: 4000 })
   await runReplicaUntilIdle(w)
   for (let i = 0; i < 40; i++) {
     w.entrySource.numbersToPropose = [1, 1, 1, 1, 1]
@@ -203,7 +203,7 @@ test('on a real disk, the state survives repeated restarts', async () => {
     let expected = 0
     for (let run = 1; run <= 4; run++) {
       const log = await openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS)
-      const w = await startReplica(log, { snapshotThresholdLogBytes: 2000 })
+      const w = await startReplica(log, { snapshotLogBytes: 2000 })
       await runReplicaUntilIdle(w)
       assert.equal(w.counter.sum, expected)
       w.entrySource.numbersToPropose = Array.from({ length: 30 }, (_, i) => i)

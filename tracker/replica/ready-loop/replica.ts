@@ -49,7 +49,7 @@ export type ReplicaOptions = {
   readonly tickMs: number
   readonly electionTicks: number
   readonly heartbeatTicks: number
-  readonly snapshotThresholdLogBytes: number
+  readonly snapshotLogBytes: number
 }
 
 /**
@@ -96,7 +96,7 @@ export class Replica {
 
   /** The log must be open and the state machine restored with `restoreSnapshot`. */
   constructor(options: ReplicaOptions, nowMs: number) {
-    const { core, log, machine, snapshotThresholdLogBytes } = options
+    const { core, log, machine, snapshotLogBytes } = options
     this.options = options
     const { snapshot } = log
     this.appliedIndex = snapshot?.index ?? 0
@@ -123,7 +123,7 @@ export class Replica {
       raftNodeHandle: this.raftNodeHandle,
       log,
       machine,
-      snapshotThresholdLogBytes,
+      snapshotLogBytes,
     })
   }
 

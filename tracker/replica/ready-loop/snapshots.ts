@@ -26,7 +26,7 @@ export type SnapshotterOptions = {
   readonly log: LogStore
   readonly machine: StateMachine
   /** Log size at which a snapshot is taken. */
-  readonly snapshotThresholdLogBytes: number
+  readonly snapshotLogBytes: number
 }
 
 export class Snapshotter {
@@ -47,7 +47,7 @@ export class Snapshotter {
     const { log } = this.options
     if (
       this.snapshotInProgress !== null ||
-      log.bytes < this.options.snapshotThresholdLogBytes ||
+      log.bytes < this.options.snapshotLogBytes ||
       nowMs < this.snapshotRetryAtMs
     )
       return
@@ -76,7 +76,7 @@ export class Snapshotter {
   }
 
   private get exceedsHardLogLimit(): boolean {
-    return this.options.log.bytes >= PINNED_LOG_SIZE_LIMIT_MULTIPLIER * this.options.snapshotThresholdLogBytes
+    return this.options.log.bytes >= PINNED_LOG_SIZE_LIMIT_MULTIPLIER * this.options.snapshotLogBytes
   }
 
   /**
@@ -135,7 +135,7 @@ export class Snapshotter {
       index -
       Math.min(
         ENTRIES_KEPT_AFTER_COMPACTION,
-        Math.floor((this.options.snapshotThresholdLogBytes * MAX_KEPT_FRACTION_OF_LOG_LIMIT) / average),
+        Math.floor((this.options.snapshotLogBytes * MAX_KEPT_FRACTION_OF_LOG_LIMIT) / average),
       )
     )
   }

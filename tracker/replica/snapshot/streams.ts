@@ -15,8 +15,6 @@ export type SnapshotTransfersOptions = TransferSenderOptions & TransferReceiverO
 export class SnapshotTransfers {
   readonly sender: TransferSender
   readonly receiver: TransferReceiver
-  /** Number of MsgSnaps received without a stream. Skep never sends such messages. */
-  msgSnapWithoutDataCount = 0
 
   constructor(options: SnapshotTransfersOptions) {
     this.sender = new TransferSender(options)
@@ -25,11 +23,6 @@ export class SnapshotTransfers {
 
   queueSnapshotTransfer(to: number, message: Uint8Array): void {
     this.sender.queueSnapshotTransfer(to, message)
-  }
-
-  /** Ignores a MsgSnap that arrived as a plain message, because its snapshot data is missing. */
-  onSnapshotMessage(_from: number, _message: Uint8Array): void {
-    this.msgSnapWithoutDataCount++
   }
 
   acceptSnapshotStream(begin: StreamBegin): StreamSink | Rejection {

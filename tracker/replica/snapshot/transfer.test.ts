@@ -13,11 +13,11 @@ import { DEFAULT_LOG_OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
-import type { PartFault } from './transfer.case.ts'
 import {
   encodeMsgSnap,
   encodeStreamHeaderFor,
   newTransferFixture,
+  type PartFault,
   readWholeSnapshot,
   restartReceiver,
   runTransfer,
@@ -322,7 +322,7 @@ test('at most two transfers run concurrently', async () => {
 
 test('the entries after a snapshot that is being sent stay in the log, up to a size limit', async () => {
   const log = await memoryLog()
-  const w = await startReplica(log, { snapshotThresholdLogBytes: 4000 })
+  const w = await startReplica(log, { snapshotLogBytes: 4000 })
   const write = async (count: number): Promise<void> => {
     for (let i = 0; i < count; i++) {
       w.entrySource.numbersToPropose = [1]

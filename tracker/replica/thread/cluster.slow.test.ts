@@ -86,7 +86,7 @@ test('a partitioned leader loses its lease, the others continue, and its pending
 test('a drained leader transfers leadership and keeps serving; status reports, backup and removal work', () =>
   withTestCluster(3, async (group) => {
     const all = await Promise.all(
-      [0, 1, 2].map((i) => group.startReplica(i, 3, { preferHighestIdAsLeader: true, keepaliveMs: 100 })),
+      [0, 1, 2].map((i) => group.startReplica(i, 3, { preferHighest: true, keepaliveMs: 100 })),
     )
     await Promise.all(all.map((one) => one.handle.whenFirstServing))
     await Promise.all(all.map((one, i) => addPeersAndAssertApplied(one, 7, i * 20, 20)))

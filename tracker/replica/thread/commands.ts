@@ -115,7 +115,7 @@ function injectLocalFault(
   { options, sharedReplicaState, diskDelayInjector }: ReplicaComponents,
   fault: InjectedReplicaFault,
 ): boolean {
-  if ((options.cluster?.allowFaultInjection ?? options.allowFaults) !== true) return false
+  if ((options.cluster?.allowFaults ?? options.allowFaults) !== true) return false
   if (fault.kind === 'slow disk') diskDelayInjector.startDelayingWrites(fault.delayMs, fault.durationMs)
   else if (fault.durationMs > 0) setImmediate(() => sharedReplicaState.blockReplicaThread(fault.durationMs))
   return true

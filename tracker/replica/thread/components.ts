@@ -189,14 +189,13 @@ function createRaftMember(base: StateComponents) {
       transport: network?.transport ?? NULL_TRANSPORT,
       snapshotTransport: {
         sendSnapshot: (to, m) => snapshotTransfers?.queueSnapshotTransfer(to, m),
-        onSnapshotMessage: (from, m) => snapshotTransfers?.onSnapshotMessage(from, m),
       },
       requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
-      snapshotThresholdLogBytes: options.snapshotThresholdLogBytes,
+      snapshotLogBytes: options.snapshotLogBytes,
       isFirstStart: incarnation === 1,
       clusterVersion: () => swarmTable.clusterVersion,
       leaderPriorityOf: (id) => roster.leadershipPreferenceOf(id),
-      transfersToHighestPriority: options.cluster?.preferHighestIdAsLeader ?? false,
+      transfersToHighestPriority: options.cluster?.preferHighest ?? false,
       isLeaderByRequestedTransfer: () => statusReports.becameLeaderByTransfer(member.term),
       onLeaseReleased: () => mainLoopCallbacks.onFramesReceived(),
       onLeadershipChange: (isLeader) => {

@@ -83,11 +83,11 @@ export const startTestReplica = async (
     dataDir: dir,
     name: 'r0',
     memoryBytes: SWARM_TABLE_MEMORY_BYTES,
-    storesPeerDetails: false,
+    peerDetails: false,
     bootstrapSettings: DEFAULT_SETTINGS,
     servingStateBuffer: buffer,
     frontEndRingBuffers: [frontEnd.ringBuffers],
-    snapshotThresholdLogBytes: 64 * 1024 * 1024,
+    snapshotLogBytes: 64 * 1024 * 1024,
     ...change,
   })
   void handle.whenFailed.then((error) => {

@@ -75,7 +75,7 @@ test('each of several front ends receives the commit results of its changes exac
 
 test('the log is compacted under load, and an idle leader advances the replicated clock', () =>
   withTempDirectory(async (dir) => {
-    let { handle, frontEnd } = await startTestReplica(dir, { snapshotThresholdLogBytes: 64 * 1024 })
+    let { handle, frontEnd } = await startTestReplica(dir, { snapshotLogBytes: 64 * 1024 })
     for (let i = 0; i < 60; i++) await frontEnd.addPeers(i, 0, 100)
     let status = await handle.status()
     while (status.isTakingSnapshot) status = await handle.status()

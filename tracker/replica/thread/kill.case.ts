@@ -9,7 +9,7 @@ import { countSeeders, startTestReplica } from './front-end.case.ts'
 
 const INFO_HASH_FILL_VALUE = 77
 const { handle, frontEnd: front } = await startTestReplica(process.argv[2]!, {
-  snapshotThresholdLogBytes: 32 * 1024,
+  snapshotLogBytes: 32 * 1024,
 })
 let nextPeerNumber = countSeeders(handle, INFO_HASH_FILL_VALUE)
 writeSync(1, `found ${nextPeerNumber}\n`)

@@ -2,11 +2,9 @@
 // messages are dropped and counted if the channel is full or down, because Raft retransmits. For batches, the
 // caller is told.
 
-import type { LookupFunction } from 'node:net'
-import { MSG_APP, MSG_APP_RESP, messageInfo } from '@skep/raft/message.ts'
+import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
 import { newTrafficCounters } from './connection.ts'
 import { formatAddress } from './dial.ts'
-import type { FrameWriter } from './frame-writer.ts'
 import { raftMessageType, type WireClock } from './frames/echo.ts'
 import {
   BATCH_FRAME,
@@ -18,7 +16,7 @@ import {
   STREAM_ACK_FRAME,
   WEBSOCKET_RELAY_FRAME,
 } from './frames/frame.ts'
-import { encodeBatchIdAndVerdict, type Rejection } from './frames/frame-body.ts'
+import { encodeBatchIdAndVerdict } from './frames/frame-body.ts'
 import {
   type Address,
   APPENDS_CHANNEL,
@@ -32,8 +30,7 @@ import {
   type PeerState,
   type PeerStatus,
 } from './frames/types.ts'
-import { Link } from './link.ts'
-import type { NetworkKeys, Psk } from './psk.ts'
+import { Link, type LinkOptions } from './link.ts'
 import { OutgoingStreams } from './stream.ts'
 
 /** Queue limit of each channel. Raft keeps at most 8 MiB of appends in flight to a member. */
@@ -49,25 +46,14 @@ const MAX_QUEUED_BYTES_BY_CHANNEL: Record<Channel, number> = {
 export const BATCH_SEND_QUEUE_LIMIT_BYTES = 8 * 1024 * 1024
 /** Relayed WebSocket messages are dropped while this much is queued, because they are useless when late. */
 const WS_RELAY_SEND_QUEUE_LIMIT_BYTES = 256 * 1024
-/** Maximum size of an empty append, which only carries the commit index. */
-const MAX_EMPTY_APPEND_BYTES = 96
 
-export type PeerOptions = {
-  readonly frameWriter: FrameWriter
+export type PeerOptions = Omit<
+  LinkOptions,
+  'peer' | 'channel' | 'counters' | 'maxQueuedBytes' | 'onUp' | 'onDown' | 'onReplyFrame'
+> & {
   readonly wireClock: WireClock
-  readonly networkKeys: NetworkKeys
-  readonly lookup: LookupFunction | undefined
-  readonly now: () => number
-  readonly random: () => number
-  readonly deadAfterSilenceMs: number
-  /** How long an empty append is delayed in case an append with entries replaces it. 0 disables the delay. */
-  readonly emptyAppendDelayMs: number
   readonly onChannelUp: (channel: Channel) => void
   readonly onChannelDown: (channel: Channel, reason: string) => void
-  readonly onRejectedByPeer: (rejection: Rejection) => void
-  /** Called if the peer accepts none of the network keys. `key` is the last one that was tried. */
-  readonly onWrongKey: (address: Address, key: Psk) => void
-  readonly onStateChanged: () => void
 }
 
 export class PeerConnections {
@@ -76,8 +62,6 @@ export class PeerConnections {
   readonly outgoingStreams: OutgoingStreams
   private readonly options: PeerOptions
   private readonly linksByChannel: readonly Link[]
-  private delayedEmptyAppend: { group: number; message: Uint8Array } | null = null
-  private delayedEmptyAppendTimer: ReturnType<typeof setTimeout> | undefined
   private faultExpiryTimer: ReturnType<typeof setTimeout> | undefined
   injectedFault: InjectedNetworkFault | null = null
   rttMs: number | null = null
@@ -127,23 +111,13 @@ export class PeerConnections {
   }
 
   private stopAllLinks(reason: string): void {
-    clearTimeout(this.delayedEmptyAppendTimer)
-    this.delayedEmptyAppend = null
     for (const link of this.linksByChannel) link.stop(reason)
   }
 
   sendRaftMessage(group: number, message: Uint8Array): void {
     const type = raftMessageType(message)
-    const append = type === MSG_APP
-    const small = append && this.options.emptyAppendDelayMs > 0 && message.length <= MAX_EMPTY_APPEND_BYTES
-    if (small && messageInfo(message)?.entries === 0) {
-      this.delayEmptyAppend(group, message)
-      return
-    }
-    // Every append carries the current commit index, so the delayed empty one is redundant.
-    if (append && this.delayedEmptyAppend?.group === group) this.delayedEmptyAppend = null
     this.sendDroppableFrame(
-      append || type === MSG_APP_RESP ? APPENDS_CHANNEL : CONTROL_CHANNEL,
+      type === MSG_APP || type === MSG_APP_RESP ? APPENDS_CHANNEL : CONTROL_CHANNEL,
       RAFT_MESSAGE_FRAME,
       group,
       message,
@@ -269,60 +243,21 @@ export class PeerConnections {
       this.droppedFrames++
   }
 
-  private delayEmptyAppend(group: number, message: Uint8Array): void {
-    if (this.delayedEmptyAppend !== null && this.delayedEmptyAppend.group !== group)
-      this.sendDelayedEmptyAppend()
-    const waits = this.delayedEmptyAppend !== null
-    this.delayedEmptyAppend = { group, message: Uint8Array.from(message) }
-    if (waits) return
-    clearTimeout(this.delayedEmptyAppendTimer)
-    this.delayedEmptyAppendTimer = setTimeout(
-      () => this.sendDelayedEmptyAppend(),
-      this.options.emptyAppendDelayMs,
-    )
-  }
-
-  private sendDelayedEmptyAppend(): void {
-    const { delayedEmptyAppend: notice } = this
-    this.delayedEmptyAppend = null
-    if (notice !== null)
-      this.sendDroppableFrame(APPENDS_CHANNEL, RAFT_MESSAGE_FRAME, notice.group, notice.message)
-  }
-
   private createLink(channel: Channel): Link {
-    const {
-      frameWriter,
-      networkKeys,
-      lookup,
-      now,
-      random,
-      deadAfterSilenceMs,
-      onChannelUp,
-      onChannelDown,
-      onRejectedByPeer,
-      onWrongKey,
-      onStateChanged,
-    } = this.options
+    const { onChannelUp, onChannelDown } = this.options
     return new Link({
+      ...this.options,
       peer: this.peer,
       channel,
-      frameWriter,
       counters: this.counters,
-      networkKeys,
-      lookup,
-      now,
-      random,
       maxQueuedBytes: MAX_QUEUED_BYTES_BY_CHANNEL[channel],
-      deadAfterSilenceMs,
       onUp: () => onChannelUp(channel),
       onDown: (reason) => {
         if (channel === BULK_CHANNEL) this.outgoingStreams.onConnectionLost(reason)
         if (channel === CONTROL_CHANNEL) this.rttMs = null
         onChannelDown(channel, reason)
       },
-      onRejectedByPeer,
-      onWrongKey,
-      onStateChanged,
+
       onReplyFrame: (frame) => this.handleReplyFrame(channel, frame),
     })
   }

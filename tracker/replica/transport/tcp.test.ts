@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer } from 'node:tls'
-import { MSG_APP, MSG_APP_RESP, MSG_HEARTBEAT, MSG_VOTE } from '@skep/raft/message.ts'
+import { MSG_APP, MSG_HEARTBEAT, MSG_VOTE } from '@skep/raft/message.ts'
 import { TimestampEchoes } from './frames/echo.ts'
 import {
   HEADER_BYTES,
@@ -249,22 +249,6 @@ test('frames carry the term, lease, commit index, disk health and echoed timesta
     b!.transport.sendKeepalive(0, 1)
     await a!.waitUntil(() => a!.receivedFrames.length === 2)
     assert.equal(echoMs, Number.NEGATIVE_INFINITY)
-  }))
-
-test('delays an empty append and merges it into the next append', () =>
-  withMembers([{ emptyAppendDelayMs: 60_000 }, { emptyAppendDelayMs: 1 }], async (a, b) => {
-    const append = new Uint8Array(200)
-    append.set(raftMessageOf(MSG_APP, 3))
-    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
-    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 2))
-    a!.transport.send(0, 2, raftMessageOf(MSG_APP_RESP, 9))
-    a!.transport.send(0, 2, append)
-    await b!.waitUntil(() => b!.receivedFrames.length === 2)
-    assert.deepEqual(b!.receivedFrames, ['1: raft 0 4/9', '1: raft 0 3/3'])
-    // Without a following append, the empty append is sent once its delay ends.
-    b!.transport.send(0, 1, raftMessageOf(MSG_APP, 4))
-    await a!.waitUntil(() => a!.receivedFrames.length === 1)
-    assert.deepEqual(a!.receivedFrames, ['2: raft 0 3/4'])
   }))
 
 test('dials a moved member at its new address and disconnects a removed member', () =>

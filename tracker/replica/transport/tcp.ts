@@ -9,18 +9,18 @@ import { FrameWriter } from './frame-writer.ts'
 import { WireClock } from './frames/echo.ts'
 import { clusterIdPrefixWords, type Frame } from './frames/frame.ts'
 import type { Rejection } from './frames/frame-body.ts'
-import type {
-  Address,
-  ClusterTransport,
-  InjectedNetworkFault,
-  LocalIdentity,
-  OutgoingStream,
-  Peer,
-  PeerStatus,
-  RejectedConnectionRecord,
-  TransportCallbacks,
+import {
+  type Address,
+  type ClusterTransport,
+  type InjectedNetworkFault,
+  type LocalIdentity,
+  type OutgoingStream,
+  type Peer,
+  type PeerStatus,
+  type RejectedConnectionRecord,
+  StreamFailed,
+  type TransportCallbacks,
 } from './frames/types.ts'
-import { StreamFailed } from './frames/types.ts'
 import { identityResponse, isIdentityQuery } from './identity.ts'
 import { PeerConnections } from './peer.ts'
 import type { NetworkKeys, Psk } from './psk.ts'
@@ -39,8 +39,6 @@ export type TcpOptions = {
   readonly keepaliveMs: number
   /** Number of unanswered pings after which a connection is closed. */
   readonly maxMissedKeepalives: number
-  /** How long an empty append is delayed in case an append with entries replaces it. 0 disables the delay. */
-  readonly emptyAppendDelayMs?: number
   /** DNS resolver, called for each dial. Defaults to the system's. */
   readonly lookup?: LookupFunction
 }
@@ -59,8 +57,7 @@ export class TcpTransport implements ClusterTransport {
   private pingTimer: ReturnType<typeof setInterval> | undefined
   private lastLivenessCheckAtMs: number
   private closed = false
-  /** Number of received frames with a wrong cluster ID. */
-  wrongClusterFrameCount = 0
+
   /** Takes over the connections from other shards. */
   tryTakeOver: AcceptOptions['tryTakeOver'] = () => false
 
@@ -236,10 +233,8 @@ export class TcpTransport implements ClusterTransport {
     if (
       frame.clusterIdHighWord !== this.clusterIdPrefix.high ||
       frame.clusterIdLowWord !== this.clusterIdPrefix.low
-    ) {
-      this.wrongClusterFrameCount++
+    )
       return
-    }
     const connection = this.connectionsByMemberId.get(frame.from)
     const nowMs = now()
     if (connection !== undefined) {
@@ -266,27 +261,14 @@ export class TcpTransport implements ClusterTransport {
   }
 
   private createPeerConnections(peer: Peer): PeerConnections {
-    const {
-      networkKeys,
-      lookup,
-      now,
-      random,
-      keepaliveMs,
-      maxMissedKeepalives,
-      emptyAppendDelayMs,
-      callbacks,
-    } = this.options
+    const { keepaliveMs, maxMissedKeepalives, callbacks } = this.options
     const connection: PeerConnections = new PeerConnections(peer, {
+      ...this.options,
       frameWriter: this.frameWriter,
       wireClock: this.wireClock,
-      networkKeys,
-      lookup,
-      now,
-      random,
       // Allow one extra keepalive interval, because the first ping can be sent up to one interval after the
       // last frame.
       deadAfterSilenceMs: keepaliveMs * (maxMissedKeepalives + 1),
-      emptyAppendDelayMs: emptyAppendDelayMs ?? 0,
       onChannelUp: (channel) => {
         this.acceptor.recordAuthenticatedAddress(connection.remoteAddressOf(channel))
         const address = connection.dialedAddressOf(channel)

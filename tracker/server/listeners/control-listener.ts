@@ -16,12 +16,7 @@ import {
 } from '../../admin/control/cluster.ts'
 import { createTokenLookup } from '../../admin/control/credentials.ts'
 import { renderPasskeyMetrics } from '../../admin/control/passkey-metrics.ts'
-import {
-  type ControlCounters,
-  type ControlServer,
-  createControlCounters,
-  startControlServer,
-} from '../../admin/control/server.ts'
+import { type ControlServer, startControlServer } from '../../admin/control/server.ts'
 import {
   deriveControlApiToken,
   networkKeyFingerprint,
@@ -51,7 +46,7 @@ type WatchedConfigFile = {
 
 const STANDBY_NOT_READY_REASON = 'in standby until skep ctl start'
 
-class ControlListener implements ControlledReplica {
+export class ControlListener implements ControlledReplica {
   private readonly name: string
   private readonly version: string
   readonly tls: PublicTlsSettings | null
@@ -72,8 +67,8 @@ class ControlListener implements ControlledReplica {
   private lastStartError = ''
   /** True once a stop without standby has been requested, after which the process exits. */
   private isExiting = false
-  /** The control server, or null until it is listening. */
-  server: ControlServer | null = null
+  /** The control server, which `listen` starts. */
+  server!: ControlServer
   /** True while draining before a shutdown. The replica fails readiness but keeps serving. */
   draining = false
 
@@ -95,6 +90,33 @@ class ControlListener implements ControlledReplica {
       this.tokens.setRootTokens(now.map(deriveControlApiToken))
     onChange(keys.keys)
     keys.subscribe(onChange)
+  }
+
+  /** Starts listening. Rejects with the error from `listen`. */
+  async listen(): Promise<void> {
+    const { config } = this.overridableConfig
+    this.server = await startControlServer({
+      ...config,
+      requestTimeoutMs: requestTimeoutMsOf(config),
+      allowedHostNames: controlApiHostNamesOf(config),
+      tls: this.tls,
+      tokens: this.tokens,
+      onAuditRecord: (audited) => this.writeAuditRecord(audited),
+      registerRoutes: clusterServiceRoutes(this),
+      checkLiveness: () => this.checkLiveness(),
+      renderPasskeyMetrics: () =>
+        renderPasskeyMetrics(async (slot) => {
+          const member = this.memberOperations()
+          if (member === null) return { credentials: [], nextPageSlot: 0 }
+          const page = member.stateEditor.credentials.readPage('passkey', slot)
+          return { ...page, credentials: [...(await member.shardAccounting.withTotals(page.credentials))] }
+        }),
+    })
+  }
+
+  close(): Promise<void> {
+    for (const file of this.watchedFiles) file.stop()
+    return this.server.stop()
   }
 
   /** Resolves when a stop or start is requested through the control API. */
@@ -161,11 +183,6 @@ class ControlListener implements ControlledReplica {
     )
   }
 
-  /** Returns the control server's counters. */
-  controlServerCounters(): Readonly<ControlCounters> {
-    return this.server?.counters ?? createControlCounters()
-  }
-
   memberOperations(): JoinedReplicaOperations | null {
     return this.runningMember
   }
@@ -204,7 +221,7 @@ class ControlListener implements ControlledReplica {
     const warnings = [this.watchedNetworkKeys, ...this.watchedFiles].flatMap(({ error }) =>
       error === '' ? [] : [`${error}. The previous content stays active`],
     )
-    warnings.push(...(this.tls?.certificate.warnings() ?? []), ...(this.server?.warnings() ?? []))
+    warnings.push(...(this.tls?.certificate.warnings() ?? []), ...this.server.warnings())
     if (this.runningMember === null)
       return {
         ...own,
@@ -248,41 +265,4 @@ class ControlListener implements ControlledReplica {
     this.nextStopOrStartRequest.resolve({ kind: 'start' })
     this.nextStopOrStartRequest = Promise.withResolvers()
   }
-}
-
-export type OpenControlListener = ControlListener & { readonly port: number; close(): Promise<void> }
-
-/** Starts the control API listener. Rejects with the error from `listen`. */
-export async function openControlListener(
-  setup: OverridableConfig,
-  version: string,
-  keys: WatchedNetworkKeys,
-  tls: PublicTlsSettings | null,
-  log: Logger,
-): Promise<OpenControlListener> {
-  const { config } = setup
-  const listener = new ControlListener(setup, version, keys, tls, log)
-  const server = await startControlServer({
-    ...config,
-    requestTimeoutMs: requestTimeoutMsOf(config),
-    allowedHostNames: controlApiHostNamesOf(config),
-    tls,
-    tokens: listener.tokens,
-    onAuditRecord: (audited) => listener.writeAuditRecord(audited),
-    registerRoutes: clusterServiceRoutes(listener),
-    checkLiveness: () => listener.checkLiveness(),
-    renderPasskeyMetrics: () =>
-      renderPasskeyMetrics(async (slot) => {
-        const member = listener.memberOperations()
-        if (member === null) return { credentials: [], nextPageSlot: 0 }
-        const page = member.stateEditor.credentials.readPage('passkey', slot)
-        return { ...page, credentials: [...(await member.shardAccounting.withTotals(page.credentials))] }
-      }),
-  })
-  listener.server = server
-  const close = (): Promise<void> => {
-    for (const file of listener.watchedFiles) file.stop()
-    return server.stop()
-  }
-  return Object.assign(listener, { port: server.port, close })
 }

@@ -2,15 +2,10 @@
 // health` is set. The default port is skipped with a warning if it is in use or equals another port of this
 // replica.
 
-import type { Source } from '@skep/cli/options/layers.ts'
-import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { ListenError } from '../../frontend/http/common/listen-error.ts'
-import {
-  type HealthServer,
-  type LivenessAndReadiness,
-  type StatsPath,
-  startHealthServer,
-} from '../../frontend/http/health/health.ts'
+import { type HealthServer, startHealthServer } from '../../frontend/http/health/health.ts'
+import { listenHostsOf } from '../components.ts'
+import type { ControlListener } from './control-listener.ts'
 
 export type HealthListener = HealthServer & { readonly warnings: readonly string[] }
 
@@ -23,13 +18,8 @@ const disabledHealthListener = (warning: string): HealthListener => ({
 })
 
 /** Starts the health listener. Rejects with ListenError if an explicit `--health-port` cannot be bound. */
-export async function openHealthListener(
-  config: TrackerConfig,
-  sources: ReadonlyMap<ConfigKey, Source>,
-  hosts: readonly string[],
-  probes: () => LivenessAndReadiness,
-  renderStats: (path: StatsPath) => Promise<string | null>,
-): Promise<HealthListener> {
+export async function openHealthListener(controlListener: ControlListener): Promise<HealthListener> {
+  const { config, sources } = controlListener.overridableConfig
   const { healthPort: port } = config
   const servesStats = config.statsPort === 'health'
   const explicit = servesStats || sources.get('healthPort') !== 'default'
@@ -39,7 +29,12 @@ export async function openHealthListener(
       `the default probe port ${port} is used by another listener of this replica; choose another port with --health-port`,
     )
   try {
-    return { ...(await startHealthServer({ hosts, port, servesStats }, probes, renderStats)), warnings: [] }
+    const server = await startHealthServer(
+      { hosts: listenHostsOf(config, sources), port, servesStats },
+      () => ({ live: controlListener.checkLiveness(), ready: controlListener.checkReadiness() }),
+      (path) => controlListener.renderStats(path),
+    )
+    return { ...server, warnings: [] }
   } catch (error) {
     if (explicit || !(error instanceof ListenError)) throw error
     return disabledHealthListener(error.message)

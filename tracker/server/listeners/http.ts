@@ -17,7 +17,7 @@ import type { ShardClient } from '../../shard/forward/client.ts'
 import { CONFIG_SHARD } from '../../shard/ring/ring.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ApiAuthenticator } from './api-auth.ts'
-import type { OpenControlListener } from './control-listener.ts'
+import type { ControlListener } from './control-listener.ts'
 import { ControlRelay, type ControlRelayOptions } from './control-relay.ts'
 import { webUiFile } from './web-ui.ts'
 
@@ -38,7 +38,7 @@ export type Member = Awaited<ReturnType<ControlRelayOptions['listMembers']>>[num
 
 /** Creates the token permission check and the relay from the HTTP port to the control API of any member. */
 export function createControlRelay(
-  { tls, overridableConfig: { config }, watchedNetworkKeys, tokens, port }: OpenControlListener,
+  { tls, overridableConfig: { config }, watchedNetworkKeys, tokens, server: { port } }: ControlListener,
   listMembers: ControlRelayOptions['listMembers'],
   findConfigLeader: ControlRelayOptions['findConfigLeader'] = async () => null,
 ) {
@@ -59,7 +59,7 @@ export function createControlRelay(
 /** Starts the HTTP and WebSocket front ends. Rejects with the same errors as `startHttp`. */
 export async function openHttp(
   { log, ...options }: HttpPortOptions,
-  controlListener: OpenControlListener,
+  controlListener: ControlListener,
   replica: ReplicaHandle,
 ) {
   const listMembers = async (name: string): Promise<readonly Member[]> => {

@@ -5,45 +5,39 @@
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
+import type { Logger } from '@skep/cli/log.ts'
 import { ListenError } from '../../frontend/http/common/listen-error.ts'
+import { listenHostsOf } from '../components.ts'
+import type { ControlListener } from './control-listener.ts'
 
 /** Delay before the temporary HTTP server opens. It never opens if the replica starts faster than this. */
 const DELAY_BEFORE_LISTENING_MS = 300
 const REQUEST_TIMEOUT_MS = 5000
 const MAX_CONNECTIONS = 64
 
-export type StartupServer = {
-  /** Closes the server. Resolves with its port, or 0 if it never opened. */
-  close(): Promise<number>
-}
-
-export type StartupServerOptions = {
-  readonly hosts: readonly string[]
-  /** Port to listen on. 0 picks a free port, the same one on all hosts. */
-  readonly port: number
-  /** Returns a description of what startup is waiting for. */
-  readonly describeStartupWait: () => string
-  /** Called once the server is listening. */
-  readonly onListening: (port: number) => void
-}
-
 /**
  * Schedules the temporary server. `failed` rejects with ListenError if the port cannot be bound, and never
  * resolves.
  */
-export function openStartupServer(
-  options: StartupServerOptions,
-): StartupServer & { readonly failed: Promise<never> } {
+export function openStartupServer(controlListener: ControlListener, log: Logger) {
   const { promise: failed, reject } = Promise.withResolvers<never>()
   failed.catch(() => {})
   const servers: Server[] = []
   let opening: Promise<void> | null = null
   const timer = setTimeout(() => {
-    opening = openServers(options, servers)
-    opening.then(() => options.onListening(portOf(servers)), reject)
+    opening = openServers(controlListener, servers)
+    opening.then(
+      () =>
+        log.info(
+          { http: portOf(servers), control: controlListener.server.port },
+          `waiting: ${controlListener.membershipPendingReason()}`,
+        ),
+      reject,
+    )
   }, DELAY_BEFORE_LISTENING_MS)
   return {
     failed,
+    /** Closes the server. Resolves with its port, or 0 if it never opened. */
     async close() {
       clearTimeout(timer)
       await opening?.catch(() => {})
@@ -63,10 +57,9 @@ const closeServer = (server: Server): Promise<void> =>
     server.closeAllConnections()
   })
 
-async function openServers(
-  { hosts, port, describeStartupWait }: StartupServerOptions,
-  servers: Server[],
-): Promise<void> {
+async function openServers(controlListener: ControlListener, servers: Server[]): Promise<void> {
+  const { config, sources } = controlListener.overridableConfig
+  const hosts = listenHostsOf(config, sources)
   const handleRequest: RequestListener = (request, response) => {
     const alive = (request.url ?? '').replace(/\?.*$/, '') === '/livez'
     response.writeHead(alive ? 200 : 503, {
@@ -75,7 +68,9 @@ async function openServers(
       Connection: 'close',
       ...(alive ? {} : { 'Retry-After': '5' }),
     })
-    response.end(request.method === 'HEAD' ? undefined : `${alive ? 'ok' : describeStartupWait()}\n`)
+    response.end(
+      request.method === 'HEAD' ? undefined : `${alive ? 'ok' : controlListener.membershipPendingReason()}\n`,
+    )
   }
   for (const host of hosts) {
     const server = createServer(
@@ -85,7 +80,7 @@ async function openServers(
     limitUnauthenticatedConnections(server, MAX_CONNECTIONS)
     // Respond even to clients that have half-closed the connection.
     Object.assign(server, { httpAllowHalfOpen: true })
-    const at = portOf(servers) || port
+    const at = portOf(servers) || config.httpPort
     try {
       await new Promise<void>((resolve, reject) => {
         server.once('error', reject)

@@ -5,10 +5,9 @@
 import type { Logger } from '@skep/cli/log.ts'
 import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
-import { listenHostsOf } from '../components.ts'
-import { type OpenControlListener, openControlListener } from '../listeners/control-listener.ts'
-import { type HealthListener, openHealthListener } from '../listeners/health.ts'
-import { loadPublicTls, type PublicTlsSettings } from '../listeners/tls.ts'
+import { ControlListener } from '../listeners/control-listener.ts'
+import { openHealthListener } from '../listeners/health.ts'
+import { loadPublicTls } from '../listeners/tls.ts'
 import { prepareDataDirAndLoadKey } from './data-dir.ts'
 
 export type ReplicaRunOptions = {
@@ -24,19 +23,12 @@ export type ReplicaRunOptions = {
   readonly allowFaultsOnLoopback?: boolean
 }
 
-export type BaseServices = {
-  readonly networkKey: Awaited<ReturnType<typeof prepareDataDirAndLoadKey>>
-  readonly tls: PublicTlsSettings | null
-  readonly controlListener: OpenControlListener
-  readonly healthListener: HealthListener
-  close(): Promise<void>
-}
+export type BaseServices = Awaited<ReturnType<typeof openBaseServices>>
 
 /** Starts the base services. If one fails, stops those already started and rejects. */
-export async function openBaseServices(options: ReplicaRunOptions): Promise<BaseServices> {
+export async function openBaseServices(options: ReplicaRunOptions) {
   const { overridableConfig, version, log, signal } = options
-  const { config, sources } = overridableConfig
-  const hosts = listenHostsOf(config, sources)
+  const { config } = overridableConfig
   const stops: (() => unknown)[] = []
   const close = async (): Promise<void> => {
     for (const each of stops.splice(0).reverse()) await each()
@@ -50,32 +42,18 @@ export async function openBaseServices(options: ReplicaRunOptions): Promise<Base
 
     // The control API starts early so that it can report what startup is waiting for. It closes late so that
     // it can still respond to the call that stops the replica.
-    const controlListener = await openControlListener(
-      overridableConfig,
-      version,
-      networkKey.watchedKeys,
-      tls,
-      log,
-    )
+    const controlListener = new ControlListener(overridableConfig, version, networkKey.watchedKeys, tls, log)
+    await controlListener.listen()
     stops.push(() => controlListener.close())
 
     // Health probes have their own port and thread, so work on this thread cannot delay them.
-    const healthListener = await openHealthListener(
-      config,
-      sources,
-      hosts,
-      () => ({
-        live: controlListener.checkLiveness(),
-        ready: controlListener.checkReadiness(),
-      }),
-      (path) => controlListener.renderStats(path),
-    )
+    const healthListener = await openHealthListener(controlListener)
     stops.push(healthListener.close)
 
     collectGarbageAfterStartup()
     const native = await import('../../native/release-memory.ts').catch(() => null)
     if (native !== null) stops.push(native.startMemoryTrimming())
-    return { networkKey, tls, controlListener, healthListener, close }
+    return { ...options, networkKey, tls, controlListener, healthListener, close }
   } catch (error) {
     await close()
     throw error

@@ -4,20 +4,9 @@
 import type { Logger } from '@skep/cli/log.ts'
 import { prepareDataDir } from '../../admin/keys/data-dir.ts'
 import { keyWarnings } from '../../admin/keys/key-warnings.ts'
-import {
-  type OpenedKeyFile,
-  readOrGenerateNetworkKey,
-  WatchedNetworkKeys,
-} from '../../admin/keys/network-key.ts'
+import { readOrGenerateNetworkKey, WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
-
-type LoadedNetworkKey = OpenedKeyFile & {
-  /** The active network keys. They stay valid if their file becomes unreadable. */
-  readonly watchedKeys: WatchedNetworkKeys
-  readonly warnings: readonly string[]
-  stop(): void
-}
 
 /**
  * Opens the data directory and the network key. Rejects with DataDirError or NetworkKeyError, or with
@@ -27,7 +16,7 @@ export async function prepareDataDirAndLoadKey(
   { dataDir, networkKeyFile }: TrackerConfig,
   log: Logger,
   signal: AbortSignal,
-): Promise<LoadedNetworkKey> {
+) {
   const { restrictedPathCount: fixedFiles } = prepareDataDir(dataDir)
   if (fixedFiles > 0)
     log.info({ files: fixedFiles }, `${dataDir} was accessible to other users; restricted it to its owner`)

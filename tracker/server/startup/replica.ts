@@ -24,7 +24,6 @@ import {
   allocateSharedMemory,
   clusterSettingWarnings,
   httpLimitsOf,
-  isLoopback,
   listenHostsOf,
   udpOptionsOf,
   udpWarnings,
@@ -72,30 +71,38 @@ export type RunningReplica = {
 /** The stop function of each started part, in start order. */
 type ComponentStopCallbacks = ((purge: boolean) => unknown)[]
 
-/**
- * Starts a replica. If a part fails to start, stops those already started and rejects. When restarting from
- * standby, `existingBase` holds the base services that are still running; they stay up on failure.
- */
-export async function runReplica(
-  options: ReplicaRunOptions,
-  existingBase: BaseServices | null = null,
-): Promise<RunningReplica> {
-  const base = existingBase ?? (await openBaseServices(options))
+/** Starts a replica. If a part fails to start, stops those already started and rejects. */
+export async function runReplica(options: ReplicaRunOptions): Promise<RunningReplica> {
+  const base = await openBaseServices(options)
+  try {
+    return await startReplica(base)
+  } catch (error) {
+    await base.close()
+    throw error
+  }
+}
+
+/** Starts everything but the base services, which stay up on failure. Also restarts a replica from standby. */
+async function startReplica(base: BaseServices): Promise<RunningReplica> {
   const { controlListener, healthListener, networkKey } = base
   const stops: ComponentStopCallbacks = []
   const stop = async (purge: boolean): Promise<void> => {
     for (const each of stops.splice(0).reverse()) await each(purge)
   }
   try {
-    const core = await startReplicaThreadAndUdp(options, base, stops)
+    const core = await startReplicaThreadAndUdp(base, stops)
     const { replica, store, udp } = core
-    const statsSources = startBackupsAndCollectSources(options, base, core, stops)
-    const http = await openHttpAndEnableControlApi(options, base, core, statsSources, stops)
+    const http = await openHttpAndEnableControlApi(core, stops)
     return {
-      ports: { ...udp.ports, http: http.port, control: controlListener.port, health: healthListener.port },
+      ports: {
+        ...udp.ports,
+        http: http.port,
+        control: controlListener.server.port,
+        health: healthListener.port,
+      },
       hosts: http.hosts,
       networkKey,
-      warnings: statsSources.startupWarnings,
+      warnings: core.startupWarnings,
       whenServingAnnounces: replica.whenFirstServing,
       settings: () => store.settings,
       shortId: () => ownShortId(replica),
@@ -116,56 +123,35 @@ export async function runReplica(
           hosts: http.hosts,
         }
         await stop(false)
-        return await enterStandby(base, options, lastRun, () => runReplica(options, base))
+        return await enterStandby(base, lastRun, () => startReplica(base))
       },
     }
   } catch (error) {
     await stop(false)
-    if (existingBase === null) await base.close()
+
     throw error
   }
 }
 
 type ReplicaThreadAndUdp = Awaited<ReturnType<typeof startReplicaThreadAndUdp>>
 
-/** Starts the replica thread and the UDP workers, and allocates the memory that they share. */
-async function startReplicaThreadAndUdp(
-  options: ReplicaRunOptions,
-  { controlListener }: BaseServices,
-  stops: ComponentStopCallbacks,
-) {
-  const { overridableConfig, version, log, signal } = options
+/** Starts the replica thread, the UDP workers and periodic backups. */
+async function startReplicaThreadAndUdp(base: BaseServices, stops: ComponentStopCallbacks) {
+  const { overridableConfig, version, log, signal, networkKey, healthListener } = base
   const { config, sources } = overridableConfig
   const hosts = listenHostsOf(config, sources)
   const accessFiles = await loadAccessListFiles(config, log, signal)
   stops.push(accessFiles.stop)
 
-  // Memory shared by all threads: a buffer with the replica's serving state, and three ring buffers for each
-  // front end.
-  const { buffer, control, workers, main, relays, close, shardFrontEnds, shardChannels } =
-    await allocateSharedMemory(config)
-  stops.push(close)
+  const memory = await allocateSharedMemory(config)
+  stops.push(memory.close)
 
   // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
-  const producers = [...workers, main.changeRingBuffers, main.webSocketRingBuffers]
-  const opening = {
-    config: { ...config, allowFaults: allowsFaults(options) },
-    hosts,
-    version,
-    log,
-    signal,
-    controlListener,
-    servingStateBuffer: buffer,
-    frontEndRingBuffers: producers,
-    webRtcSignalingPort: relays,
-    shardFrontEnds,
-    accessFiles,
-  }
-  const { replica, httpPort } = await startReplicaAndAwaitMembership(opening)
+  const { replica, httpPort } = await startReplicaAndAwaitMembership(base, memory, accessFiles)
   stops.push((purge) => replica.stop({ purge }))
   const store = new Store(replica.swarmTableBuffers)
   const topTalkers = createTopTalkersBuffer()
-  const forwardQueues = shardFrontEnds.queues
+  const forwardQueues = memory.forReplicaThread.shardFrontEnds.queues
   const mainQueue = new ForwardQueue(
     forwardQueues.at(-1)!,
     new ShardRoutes(store),
@@ -174,71 +160,60 @@ async function startReplicaThreadAndUdp(
   )
   const shared = {
     forwardQueues,
-    shards: new ShardClient(mainQueue, shardChannels),
+    shards: new ShardClient(mainQueue, memory.shardChannels),
     topTalkers,
     store: replica.swarmTableBuffers,
-    storeBuffers: replica.swarmTableBuffers,
-    replicaStatus: buffer,
+
+    replicaStatus: memory.forReplicaThread.servingStateBuffer,
     hosts,
     version,
   }
 
   // UDP workers respond from the shared swarm table. Requests that change it wait for their Raft commit.
-  const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers) })
+  const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, memory.workers) })
   stops.push(() => udp.stop())
-  return { accessFiles, servingState: control, main, replica, httpPort, store, shared, udp }
-}
-
-/** Starts periodic backups, and collects what status, metrics and probes report on. */
-function startBackupsAndCollectSources(
-  options: ReplicaRunOptions,
-  { controlListener, healthListener, networkKey }: BaseServices,
-  core: ReplicaThreadAndUdp,
-  stops: ComponentStopCallbacks,
-): StatsSources {
-  const { config, sources } = options.overridableConfig
-  const { servingState, replica, store, udp } = core
+  const { servingState, forMainThread } = memory
+  const backups = startPeriodicBackups(config, replica, () => servingState.state === SERVING, log)
+  stops.push(backups.stop)
   const startupWarnings = [
     ...networkKey.warnings,
     ...healthListener.warnings,
     ...udpWarnings(config, udp),
     ...clusterSettingWarnings(config, sources, store),
   ]
-  const backups = startPeriodicBackups(config, replica, () => servingState.state === SERVING, options.log)
-  stops.push(backups.stop)
   return {
-    ...options,
-    ...core,
+    ...base,
     config,
-    controlListener,
+    accessFiles,
+    servingState,
+    forMainThread,
+    replica,
+    httpPort,
+    store,
+    shared,
+    udp,
     backups,
     startupWarnings,
-    peerTotals: createPeerTotalsScanner(store),
   }
 }
 
-function allowsFaults({
-  overridableConfig: { config, sources },
-  allowFaultsOnLoopback = false,
-}: ReplicaRunOptions): boolean {
-  const isLocal = !isMultiReplica(config) && isLoopback(config.controlHost)
-  return config.allowFaults || (allowFaultsOnLoopback && isLocal && sources.get('allowFaults') === 'default')
-}
-
 /** Opens the HTTP port and enables the full control API. Returns the HTTP front end. */
-async function openHttpAndEnableControlApi(
-  { overridableConfig: { config }, log }: ReplicaRunOptions,
-  { controlListener, tls }: BaseServices,
-  { main, replica, httpPort, store, shared, udp }: ReplicaThreadAndUdp,
-  statsSources: StatsSources,
-  stops: ComponentStopCallbacks,
-) {
+async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: ComponentStopCallbacks) {
+  const { config, log, controlListener, tls, forMainThread, replica, httpPort, store, shared, udp } = core
+  const statsSources: StatsSources = { ...core, peerTotals: createPeerTotalsScanner(store) }
   const report = startStatusReporter(statsSources)
   stops.push(report.stop)
   const namedPeers = new NamedPeers()
   const shardOperations = createShardOperations(store, shared.shards.channels, report.status)
   // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
-  const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
+  const limits = {
+    ...httpLimitsOf(config),
+    port: httpPort,
+    udpPort: udp.ports.udp,
+    ...forMainThread,
+    log,
+    tls,
+  }
   const http = await openHttp(
     { ...config, ...shared, ...report, ...limits, ...shardOperations, namedPeers },
     controlListener,
@@ -258,7 +233,12 @@ async function openHttpAndEnableControlApi(
   controlListener.attachMember({ ...report, ...shardOperations, topTalkers, stateEditor, replica })
   if (isMultiReplica(config))
     stops.push(
-      await startRecordingReplicas(config, { control: controlListener.port, http: http.port }, replica, log),
+      await startRecordingReplicas(
+        config,
+        { control: controlListener.server.port, http: http.port },
+        replica,
+        log,
+      ),
     )
   return http
 }

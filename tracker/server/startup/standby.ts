@@ -12,7 +12,7 @@ import { allocateSharedStateBuffer, SharedReplicaState, STOPPING } from '../../t
 import { httpLimitsOf } from '../components.ts'
 import { createControlRelay, type Member } from '../listeners/http.ts'
 import { webUiFile } from '../listeners/web-ui.ts'
-import type { BaseServices, ReplicaRunOptions } from './base-services.ts'
+import type { BaseServices } from './base-services.ts'
 
 /** Size of the empty swarm table that the HTTP server requires in standby, when it serves no announces. */
 const PLACEHOLDER_TABLE_BYTES = 1024 * 1024
@@ -43,13 +43,13 @@ export type StandbyReplica<T> = {
 
 export async function enterStandby<T>(
   baseServices: BaseServices,
-  options: ReplicaRunOptions,
+
   lastRun: StateBeforeStandby,
   start: () => Promise<T>,
 ): Promise<StandbyReplica<T>> {
   const { controlListener, healthListener } = baseServices
   controlListener.enterStandby('')
-  let standbyHttp = await openStandbyHttp(baseServices, options, lastRun)
+  let standbyHttp = await openStandbyHttp(baseServices, lastRun)
   return {
     get stopOrStartRequested() {
       return controlListener.stopOrStartRequested
@@ -59,12 +59,12 @@ export async function enterStandby<T>(
     },
     async start() {
       await standbyHttp.stop()
-      options.overridableConfig.replaceZeroPortsWithBound(lastRun)
+      baseServices.overridableConfig.replaceZeroPortsWithBound(lastRun)
       try {
         return await start()
       } catch (error) {
         controlListener.enterStandby((error as Error).message)
-        standbyHttp = await openStandbyHttp(baseServices, options, lastRun)
+        standbyHttp = await openStandbyHttp(baseServices, lastRun)
         throw error
       }
     },
@@ -77,8 +77,7 @@ export async function enterStandby<T>(
 
 /** Starts the standby HTTP server. Rejects with ListenError. */
 async function openStandbyHttp(
-  { controlListener, tls }: BaseServices,
-  { overridableConfig, version, log }: ReplicaRunOptions,
+  { controlListener, tls, overridableConfig, version, log }: BaseServices,
   { members, httpPort: port, hosts }: StateBeforeStandby,
 ): Promise<Pick<HttpFrontEnd, 'listenerFailure' | 'stop'>> {
   const { config } = overridableConfig

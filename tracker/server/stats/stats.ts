@@ -28,7 +28,7 @@ import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING, type SharedReplicaState, STARTING, STOPPING } from '../../threads/state.ts'
 import type { PeriodicBackups } from '../backups/periodic.ts'
-import type { OpenControlListener } from '../listeners/control-listener.ts'
+import type { ControlListener } from '../listeners/control-listener.ts'
 import type { HttpPort } from '../listeners/http.ts'
 import { rejectedConnectionWarnings } from './rejected-connections.ts'
 import type { PeerTotalsScanner } from './table-scan.ts'
@@ -46,7 +46,7 @@ export type StatsSources = {
   readonly udp: UdpWorkers
   /** Absent until the HTTP port is open, which needs the probes first. */
   http?: HttpPort
-  readonly controlListener: OpenControlListener
+  readonly controlListener: ControlListener
   readonly accessFiles: AccessFileWatchers
   readonly backups: PeriodicBackups
   /** Warnings about the configuration and the host, collected once at startup. */
@@ -274,7 +274,7 @@ export function localStatsOf(sources: StatsSources) {
     udpCounters: udp.counters(),
     httpCounters: http?.counters() ?? {},
     webSocketCounters: http?.webSocketCounters() ?? {},
-    controlApiCounters: controlListener.controlServerCounters(),
+    controlApiCounters: controlListener.server.counters,
     certificate: certificate ? { expiresAt: certificate.expiresAt, error: certificate.error } : null,
     accessListErrors: accessFiles.errorsByList(),
     backupStats: backups.stats(),

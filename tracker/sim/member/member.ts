@@ -319,12 +319,11 @@ class SimulatedMember implements SimulatedMemberProcess {
             if (environment.injectedBug !== 'sends-no-snapshots')
               this.snapshotTransfers!.queueSnapshotTransfer(to, message)
           },
-          onSnapshotMessage: (from, message) => this.snapshotTransfers!.onSnapshotMessage(from, message),
         },
         keepaliveMs: KEEPALIVE_INTERVAL_MS,
         requestTimeoutMs:
           environment.injectedBug === 'resends-expired-changes' ? Infinity : REQUEST_TIMEOUT_MS,
-        snapshotThresholdLogBytes: environment.snapshotLogBytes,
+        snapshotLogBytes: environment.snapshotLogBytes,
         transfersToHighestPriority: environment.preferHighest,
         isFirstStart: incarnation === 1 || environment.injectedBug === 'votes-after-restart',
         clusterVersion: () => environment.store.clusterVersion,

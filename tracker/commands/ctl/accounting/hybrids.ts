@@ -7,8 +7,7 @@ import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
-import type { HybridPair } from '../common/torrent-files.ts'
-import { changeHybridPairs, readTorrentFile } from '../common/torrent-files.ts'
+import { changeHybridPairs, type HybridPair, readTorrentFile } from '../common/torrent-files.ts'
 
 export const HYBRIDS_COMMANDS: readonly CtlSubcommand[] = [
   {

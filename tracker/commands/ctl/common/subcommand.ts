@@ -2,12 +2,10 @@
 // errors become messages with a cause and a fix. The files in the parent folder define the subcommands.
 
 import { Code, ConnectError } from '@connectrpc/connect'
-import type { Command } from '@skep/cli/command.ts'
-import { ExitError, UsageError } from '@skep/cli/command.ts'
+import { type Command, ExitError, UsageError } from '@skep/cli/command.ts'
 import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { formatEndpoint } from '@skep/cli/options/values.ts'
-import type { Invocation, Subcommand } from '@skep/cli/subcommand.ts'
-import { createInvocation, PROCESS_IO } from '@skep/cli/subcommand.ts'
+import { createInvocation, type Invocation, PROCESS_IO, type Subcommand } from '@skep/cli/subcommand.ts'
 import { otherReplicaUrls } from '../../../config/known-replicas.ts'
 import { resolveTrackerConfig } from '../../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../../config/types.ts'

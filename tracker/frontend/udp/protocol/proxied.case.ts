@@ -38,7 +38,7 @@ async function setUp(
   for (const producer of ringBuffersByWorker) replica.attachWorkerRings(producer)
   replica.start()
   const shared = {
-    storeBuffers: replica.storeBuffers,
+    store: replica.storeBuffers,
     replicaStatus: replica.replicaStatusBuffer,
     ringBuffersByWorker,
   }

@@ -64,7 +64,7 @@ async function setUp(
   const workers = await startUdpWorkers({
     hosts,
     port: 0,
-    storeBuffers: replica.storeBuffers,
+    store: replica.storeBuffers,
     replicaStatus: replica.replicaStatusBuffer,
     ringBuffersByWorker,
     limits: { ...options.limits },
@@ -354,7 +354,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     const again = startUdpWorkers({
       hosts: [LOOPBACK],
       port: w.workers.ports.udp,
-      storeBuffers: w.replica.storeBuffers,
+      store: w.replica.storeBuffers,
       replicaStatus: w.replica.replicaStatusBuffer,
       ringBuffersByWorker: await Promise.all(producers),
     })

@@ -122,7 +122,7 @@ export class Network {
     }
     this.transport = new TcpTransport({
       localIdentity: this.identityBeforeMembership,
-      listen: { host: options.listenHost, port: options.replicaPort },
+      listen: { host: options.replicaHost, port: options.replicaPort },
       networkKeys,
       callbacks: this.createTransportCallbacks(),
       now: monotonicMs,
@@ -341,6 +341,6 @@ export class Network {
 
   /** Injects a network fault. Returns false if the member is unknown or fault injection is disabled. */
   injectFault(member: number, fault: InjectedNetworkFault | null): boolean {
-    return this.options.allowFaultInjection && this.transport.setFault(member, fault)
+    return this.options.allowFaults && this.transport.setFault(member, fault)
   }
 }
