@@ -1,8 +1,8 @@
 // The `skep agent limit` command. It shows and sets global, per-torrent and per-peer rate limits, and the
 // alternative limits with their schedule.
 
-import { type ArgumentType, parseArgumentOrNone, parseChoice } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
+import { type ArgumentType, parseArgumentOrNone, parseChoice } from '@skep/cli/options/arguments.ts'
 import { parseBytes } from '@skep/cli/options/values.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Settings, TorrentRow } from '@skep/wire/agent/control.ts'

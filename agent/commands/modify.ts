@@ -2,9 +2,9 @@
 // `move`, `rename`, `prioritize` and `connect`, and also `port`. Arguments are resolved before any change is
 // made.
 
-import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
+import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/cli/options/arguments.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { FilePriority, KeptFile, KeptFiles, PeerPriority, TorrentRow } from '@skep/wire/agent/control.ts'
 import { formatCount } from '@skep/wire/format.ts'

@@ -1,9 +1,9 @@
 // Implements `skep discover`, which finds trackers on the local network by multicast. If it finds none, it
 // prints what to check.
 
-import { durationBetween, parseArgument } from '@skep/cli/arguments.ts'
 import { ExitError, newCommand } from '@skep/cli/command.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { durationBetween, parseArgument } from '@skep/cli/options/arguments.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { createInvocation } from '@skep/cli/subcommand.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'

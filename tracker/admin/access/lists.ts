@@ -5,7 +5,7 @@
 
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
-import { ExitError } from '@skep/cli/command.ts'
+import { ExitError, UsageError } from '@skep/cli/command.ts'
 import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
 import type { Logger } from '@skep/cli/log.ts'
@@ -39,13 +39,6 @@ const COMMIT_RETRY_DELAY_MS = 100
  */
 const LEADER_COMMIT_WAIT_MS = 10_000
 
-/** A list file that prevents the replica from starting. The message names the file and any invalid lines. */
-export class InvalidListError extends ExitError {
-  constructor(message: string, temporary: boolean) {
-    super(message, temporary ? TEMPORARY : USAGE)
-  }
-}
-
 export type AccessListName = 'allow' | 'deny' | 'networks'
 
 type StartupListFile = {
@@ -61,7 +54,7 @@ type StartupListFile = {
 export type AccessFileWatchers = {
   /**
    * Commits the access lists that were read at startup, and then starts watching their files. Rejects with an
-   * InvalidListError if a list cannot be applied.
+   * ExitError if a list cannot be applied.
    */
   applyAndWatch(replica: ReplicaHandle, signal: AbortSignal): Promise<void>
   /** Returns, for each list, the reason why its file is not applied, or '' if it is applied. */
@@ -69,7 +62,7 @@ export type AccessFileWatchers = {
   stop(): void
 }
 
-/** Reads the configured list files. Rejects with an InvalidListError if one is unreadable or invalid. */
+/** Reads the configured list files. Rejects with an ExitError if one is unreadable or invalid. */
 export async function loadAccessListFiles(
   config: TrackerConfig,
   log: Logger,
@@ -132,16 +125,13 @@ async function readStartupListFile(
   if (found.kind === 'stopped' || found.kind === 'unchanged')
     return { path, listName, listId, entryType, flagName, fileText: '', parsedEntries: EMPTY_ACCESS_LIST }
   if (found.kind === 'error')
-    throw new InvalidListError(
+    throw new ExitError(
       `${flagName} ${path}: ${found.error}. ${UNREADABLE_LIST_HINT}`,
-      found.isTransient,
+      found.isTransient ? TEMPORARY : USAGE,
     )
   const read = parseListFile(found.text, 0, entryType)
   if (!read.ok)
-    throw new InvalidListError(
-      `${flagName} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`,
-      false,
-    )
+    throw new UsageError(`${flagName} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`)
   return { path, listName, listId, entryType, flagName, fileText: found.text, parsedEntries: read.entries }
 }
 
@@ -192,17 +182,14 @@ async function commitStartupList(
   if ((await readCommittedDigest(digestLocation)) === parsedEntries.sha256Hex) return
   const read = parseListFile(fileText, changes.accessListSummary(listId).entries, entryType)
   if (!read.ok)
-    throw new InvalidListError(
-      `${flagName} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`,
-      false,
-    )
+    throw new UsageError(`${flagName} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`)
   const until = performance.now() + LEADER_COMMIT_WAIT_MS
   while (!signal.aborted) {
     if (doesClusterListMatch(changes, listId, parsedEntries.packedEntries)) break
     const changed = await changes.changeAccessList(listId, 'replace', null, parsedEntries.packedEntries)
     if (changed.kind === 'done') break
     if (changed.kind === 'full' || changed.kind === 'invalid')
-      throw new InvalidListError(`${flagName} ${path}: ${changed.reason}. ${UNREADABLE_LIST_HINT}`, false)
+      throw new UsageError(`${flagName} ${path}: ${changed.reason}. ${UNREADABLE_LIST_HINT}`)
     const { role } = await replica.status()
     const shouldGiveUp =
       role !== 'leader' && (changes.accessListSummary(listId).revision > 0 || performance.now() > until)

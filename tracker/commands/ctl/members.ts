@@ -1,9 +1,9 @@
 // The `skep ctl` subcommands for membership, leadership transfer, the event log and fault injection. The
 // leader validates the changes (see common/leader.ts for forwarding).
 
-import { durationBetween, parseArgument, parseChoice } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
+import { durationBetween, parseArgument, parseChoice } from '@skep/cli/options/arguments.ts'
 import { quoteShellWords } from '@skep/cli/terminal/shell-quote.ts'
 import {
   Cut,

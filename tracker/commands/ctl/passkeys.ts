@@ -2,8 +2,8 @@
 // clients. It lists them with their usage, and adds, shows, revokes and rotates them. The cluster generates
 // the passkeys, unless they are imported (common/passkey-import.ts).
 
-import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/cli/arguments.ts'
 import { ExitError, UsageError } from '@skep/cli/command.ts'
+import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/cli/options/arguments.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { formatColumns } from '@skep/cli/terminal/table.ts'
 import { formatRounded, formatSize } from '@skep/wire/format.ts'

@@ -1,8 +1,8 @@
 // Implements `skep ctl settings`, which shows and changes the replicated cluster settings.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import { parseChoice } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
+import { parseChoice } from '@skep/cli/options/arguments.ts'
 import { countOption } from '@skep/cli/options/values.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { formatCount } from '@skep/wire/format.ts'

@@ -2,8 +2,8 @@
 // contacting a replica. Named tokens have a role, are issued and revoked by the cluster, and are shown only
 // once.
 
-import { parseChoice } from '@skep/cli/arguments.ts'
 import { UsageError } from '@skep/cli/command.ts'
+import { parseChoice } from '@skep/cli/options/arguments.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { formatColumns } from '@skep/cli/terminal/table.ts'
 import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'

@@ -41,12 +41,11 @@ export class FailoverClient {
     const interceptors = tokens.length === 0 ? [] : [bearerInterceptor(tokens)]
     this.callTimeoutMs =
       baseUrls.length > 1 ? CALL_TIMEOUT_BEFORE_FAILOVER_MS : SINGLE_REPLICA_CALL_TIMEOUT_MS
-    const more = tlsOptions === null ? {} : { nodeOptions: tlsOptions }
     const common = {
       interceptors,
       httpVersion: '1.1',
       defaultTimeoutMs: this.callTimeoutMs,
-      ...more,
+      nodeOptions: tlsOptions ?? {},
     } as const
     this.endpoints = baseUrls.map((baseUrl) => {
       return { url: baseUrl, client: createClient(Tracker, createConnectTransport({ baseUrl, ...common })) }

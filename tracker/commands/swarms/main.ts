@@ -2,8 +2,8 @@
 // read-only token. Output is a table, or JSON with `--json`.
 
 import { Code } from '@connectrpc/connect'
-import { parseChoice } from '@skep/cli/arguments.ts'
 import { type Command, ExitError, integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseChoice } from '@skep/cli/options/arguments.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { createInvocation, runSubcommands, type Subcommand } from '@skep/cli/subcommand.ts'
 import { deriveSwarmListingToken } from '../../admin/keys/network-key.ts'

@@ -59,16 +59,16 @@ export function createCommands(
     recordAuditEvent: (detail: string, replicate: boolean) =>
       recordAuditEvent(member, detail, replicate ? propose : null),
     /**
-     * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns false
-     * if the member is unknown or fault injection is disabled.
+     * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns
+     * false if the member is unknown or fault injection is disabled.
      */
     injectNetworkFault: (member: number, fault: InjectedNetworkFault | null) =>
       network?.injectFault(member, fault) ?? false,
     /** Injects a fault into this replica. Returns false if fault injection is disabled. */
     injectLocalFault: (fault: InjectedReplicaFault) => injectLocalFault(components, fault),
     /**
-     * Starts or cancels draining. A draining replica keeps serving, but avoids leadership if another member can
-     * lead. Resolves with a human-readable result.
+     * Starts or cancels draining. A draining replica keeps serving, but avoids leadership if another member
+     * can lead. Resolves with a human-readable result.
      */
     setDraining: (on: boolean) => startOrCancelDrain(components, on),
     startBackup: (includeCredentials: boolean) => backups.startBackup(includeCredentials),

@@ -2,6 +2,7 @@
 // never restarted. If it exits, `whenFailed` gives the reason and the process must exit too.
 
 import { Worker } from 'node:worker_threads'
+import { ExitError } from '@skep/cli/command.ts'
 import { COPY, INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { residentMemoryRanges } from '../../swarm/snapshot/snapshot.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
@@ -55,14 +56,12 @@ const EXIT_CODE_BY_FAILURE_KIND: Record<ReplicaFailureKind, number> = {
 }
 
 /** The reason why the replica failed to start or exited, with the matching process exit code. */
-export class ReplicaFailed extends Error {
+export class ReplicaFailed extends ExitError {
   override readonly name = 'ReplicaFailed'
   readonly kind: ReplicaFailureKind
-  readonly exitCode: number
   constructor(kind: ReplicaFailureKind, message: string, stack?: string) {
-    super(message)
+    super(message, EXIT_CODE_BY_FAILURE_KIND[kind])
     this.kind = kind
-    this.exitCode = EXIT_CODE_BY_FAILURE_KIND[kind]
     if (stack !== undefined && (kind === 'bug' || kind === 'panic')) this.stack = stack
   }
 }

@@ -159,7 +159,7 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
       /** The highest cluster version that the member supports, or 0 if it is unknown. */
       clusterVersion: isLocalReplica ? MAX_CLUSTER_VERSION : (connection?.maxClusterVersion ?? 0),
       /**
-       * The member's start count (incarnation) that this replica accepts as current, or 0 if none is recorded.
+       * The member's start count (incarnation) that this replica accepts as current, or 0 for none.
        */
       incarnation: isLocalReplica
         ? parts.incarnation

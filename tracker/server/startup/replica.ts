@@ -82,7 +82,7 @@ export async function runReplica(options: ReplicaRunOptions): Promise<RunningRep
   }
 }
 
-/** Starts everything but the base services, which stay up on failure. Also restarts a replica from standby. */
+/** Starts everything but the base services, which stay up on failure. Also ends a standby. */
 async function startReplica(base: BaseServices): Promise<RunningReplica> {
   const { controlListener, healthListener, networkKey } = base
   const stops: ComponentStopCallbacks = []

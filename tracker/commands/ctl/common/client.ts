@@ -28,10 +28,9 @@ export function clusterClient(
     leaderForwardingInterceptor(() => client),
     bearerInterceptor(tokens),
   ]
-  const more = secure === null ? {} : { nodeOptions: secure }
   const client: ClusterClient = createClient(
     Cluster,
-    createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors, ...more }),
+    createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors, nodeOptions: secure ?? {} }),
   )
   return client
 }

@@ -1,6 +1,6 @@
 // Parses and formats the lifetimes of passkeys, client keys and tokens.
 
-import { durationBetween, parseArgument } from '@skep/cli/arguments.ts'
+import { durationBetween, parseArgument } from '@skep/cli/options/arguments.ts'
 import { formatRoughDuration } from '@skep/cli/options/values.ts'
 
 export const EXPIRES_OPTION = ['--expires <duration>', 'For add: lifetime, such as 30d or 12h.'] as const

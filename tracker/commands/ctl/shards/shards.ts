@@ -1,8 +1,8 @@
 // Implements `skep ctl shards`, which lists, adds, removes and rebalances shards. Any replica serves it.
 
 import { setTimeout as wait } from 'node:timers/promises'
-import { parseChoice } from '@skep/cli/arguments.ts'
 import { ExitError, UsageError } from '@skep/cli/command.ts'
+import { parseChoice } from '@skep/cli/options/arguments.ts'
 import { formatColumns } from '@skep/cli/terminal/table.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { formatCount, formatRounded } from '@skep/wire/format.ts'

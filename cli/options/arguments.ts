@@ -1,10 +1,10 @@
 // Parses the arguments and flag values of commands. Every invalid value gets the same form of `UsageError`:
 // `--flag value: expected ...`.
 
-import { UsageError } from './command.ts'
-import { formatMilliseconds, parseMilliseconds } from './options/values.ts'
-import { formatSuggestion } from './suggest.ts'
-import { sanitizeForTerminal } from './terminal/screen.ts'
+import { UsageError } from '../command.ts'
+import { formatSuggestion } from '../suggest.ts'
+import { sanitizeForTerminal } from '../terminal/screen.ts'
+import { formatMilliseconds, parseMilliseconds } from './values.ts'
 
 export type ArgumentType<T> = {
   /** Describes the valid values, completing the sentence "expected ...". */
