@@ -92,7 +92,6 @@ describe('a real API server', async () => {
       'agents.replicas': 2,
       'certManager.issuerRef.name': 'public',
       'certManager.dnsNames[0]': 'tracker.example',
-      'certManager.replicaIssuerRef.name': 'inner',
       'operator.priorityClassName': 'system-cluster-critical',
       'operator.tolerations[0].operator': 'Exists',
     }
