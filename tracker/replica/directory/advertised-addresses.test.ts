@@ -97,7 +97,7 @@ test('the address of a member that connected directly is dialed, but not passed 
   assert.deepEqual(w.addressesToDial(LOCAL_DIRECTORY, LEADER_ID), [])
 })
 
-test('for a member on version 0.1.0, which sends no nonce, the address from the latest process start is used', () => {
+test('without a nonce, the address from the latest process start is used', () => {
   const { w } = createAddressTracker()
   const moved: AdvertisedAddress = { id: 1, incarnation: 5, address: '10.0.0.1:5570' }
   w.recordAddress(LOCAL_DIRECTORY, moved)

@@ -62,7 +62,7 @@ const ADMISSION_CASES: readonly (readonly [
   ],
   ['a restarted process that has all synced log writes', incarnationInfoOf('b', 5, 50), {}, 'in'],
   ['a process after several restarts that only other members saw', incarnationInfoOf('b', 9, 77), {}, 'in'],
-  ['an older release, which sends no details of its process start', null, { matchIndex: 90 }, 'in'],
+  ['a hello without details of the process start', null, { matchIndex: 90 }, 'in'],
   [
     'a copied data directory that lacks one synced log write',
     incarnationInfoOf('b', 5, 49),
@@ -238,8 +238,6 @@ test('handshake messages with and without process start details are decoded', ()
   assert.deepEqual(decodeHello(encodeHello(old)), old)
   const told = { ...old, incarnationInfo: incarnationInfoOf('ab', 3, 7) }
   assert.deepEqual(decodeHello(encodeHello(told)), told)
-  // The encoded hello is plain JSON, so version 0.1.0 can read it and ignore the fields it does not know.
-  assert.deepEqual(JSON.parse(new TextDecoder().decode(encodeHello(told))), told)
   const odd = { ...old, incarnationInfo: { nonce: 7 } as unknown as IncarnationInfo }
   assert.deepEqual(decodeHello(encodeHello(odd)), old)
 })

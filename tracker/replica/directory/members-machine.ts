@@ -1,8 +1,8 @@
 // Wraps a state machine so that its snapshots include the member directory. A replica that restores one then
 // knows whom to dial and which members were removed.
 //
-// The directory is the first chunk: "SKMD", a little-endian CRC-32 of the rest, then JSON. Older snapshots
-// lack it and leave the directory unchanged.
+// The directory is the first chunk: "SKMD", a little-endian CRC-32 of the rest, then JSON. A snapshot
+// without it leaves the directory unchanged.
 
 import { crc32 } from 'node:zlib'
 import type { ConfState, Entry } from '@skep/raft'

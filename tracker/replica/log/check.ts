@@ -1,6 +1,6 @@
 // Verifies the whole log when it is opened, without writing. Cross-checks the metadata record, the checkpoint
-// of the last synced write (the file `checkpoint`), the entries' CRC chain and the snapshot, and throws LogDamaged
-// on any inconsistency. Also encodes the snapshot record.
+// of the last synced write (the file `checkpoint`), the entries' CRC chain and the snapshot, and throws
+// LogDamaged on any inconsistency. Also encodes the snapshot record.
 
 import { crc32 } from 'node:zlib'
 import type { KeyValueStore, LogDisk } from './disk.ts'

@@ -6,12 +6,12 @@
 // - Each entry includes its predecessor's CRC, and the meta record, rewritten by every batch, holds the CRCs
 //   at both ends of the log. This detects gaps, altered entries and a missing tail.
 // - The meta record has its own CRC and a batch number.
-// - The checkpoint is a separate file, overwritten without fsync after each sync returns. It may lag behind the log
-//   but is never ahead, so a log that ends before its checkpoint has lost synced data. This detects the loss of the
-//   newest batches, which leaves no gap.
+// - The checkpoint is a separate file, overwritten without fsync after each sync returns. It may lag behind
+//   the log but is never ahead, so a log that ends before its checkpoint has lost synced data. This detects
+//   the loss of the newest batches, which leaves no gap.
 //
-// The checkpoint is synced once per second. Corruption of the last second's batches therefore goes undetected only
-// if the machine also loses power. Killing the process does not lose the checkpoint.
+// The checkpoint is synced once per second. Corruption of the last second's batches therefore goes undetected
+// only if the machine also loses power. Killing the process does not lose the checkpoint.
 
 import { crc32 } from 'node:zlib'
 import type { Entry, HardState } from '@skep/raft'

@@ -346,8 +346,8 @@ const mayBeSameProcess = (a: Hello, b: Hello): boolean =>
   a.incarnationInfo.nonce === b.incarnationInfo.nonce
 
 /**
- * Codes of transient rejections, which are not recorded. 'possible duplicate' means that the dialer must wait while this
- * replica checks whether another process with the same member ID is still running.
+ * Codes of transient rejections, which are not recorded. 'possible duplicate' means that the dialer must wait
+ * while this replica checks whether another process with the same member ID is still running.
  */
 const TRANSIENT_REJECTION_CODES: readonly string[] = ['superseded', 'possible duplicate', 'no cluster yet']
 

@@ -54,8 +54,8 @@ export type LinkOptions = {
 }
 
 /**
- * Codes of transient rejections. 'possible duplicate' means that the other replica is checking whether another process with
- * this member ID is still running.
+ * Codes of transient rejections. 'possible duplicate' means that the other replica is checking whether
+ * another process with this member ID is still running.
  */
 const TRANSIENT_REJECTION_CODES: readonly string[] = [
   'injected fault',

@@ -2,9 +2,9 @@
 // passkeys now or later, and a token with which the agent's web UI accesses the cluster. Both are written to
 // files with mode 0600.
 
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Code, ConnectError } from '@connectrpc/connect'
+import { ConnectError } from '@connectrpc/connect'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { deriveControlApiToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
@@ -52,23 +52,6 @@ const ADMIN_TOKEN_OPERATIONS: CredentialOperations = {
  */
 const agentCredentialNameOf = ({ replicaName }: AgentCredentialOptions): string =>
   `agent of ${replicaName.slice(-20)}`
-
-/**
- * Deletes the credential files if the cluster rejects the token, so that both are created again.
- */
-export async function discardCredentialsOfOtherCluster({
-  dataDir,
-  controlPort,
-}: AgentCredentialOptions): Promise<void> {
-  try {
-    const token = readFileSync(join(dataDir, ADMIN_TOKEN_OPERATIONS.fileName), 'utf8').trim()
-    await clusterClient(`http://127.0.0.1:${controlPort}`, [token]).status({})
-  } catch (error) {
-    if (ConnectError.from(error).code !== Code.Unauthenticated) return
-    for (const { fileName } of [ADMIN_TOKEN_OPERATIONS, CLIENT_KEY_OPERATIONS])
-      rmSync(join(dataDir, fileName), { force: true })
-  }
-}
 
 /**
  * Returns the path of the client key file, creating the key if needed. Returns null on failure, which is

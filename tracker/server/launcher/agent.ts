@@ -15,12 +15,7 @@ import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { ResolvedTrackerConfig } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
-import {
-  type AgentCredentialOptions,
-  discardCredentialsOfOtherCluster,
-  ensureAgentKeyFile,
-  ensureAgentTokenFile,
-} from './agent-key.ts'
+import { type AgentCredentialOptions, ensureAgentKeyFile, ensureAgentTokenFile } from './agent-key.ts'
 import { addressRejectionNote } from './banner.ts'
 
 const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
@@ -101,7 +96,6 @@ export async function startAgent(
   dataDir = replica.dataDir,
   httpPorts: readonly number[] = [replica.httpPort],
 ): Promise<AgentSupervisor> {
-  await discardCredentialsOfOtherCluster(replica)
   const keyFile = await ensureAgentKeyFile(replica, print)
   const tokenFile = await ensureAgentTokenFile(replica, print)
   const variables = {

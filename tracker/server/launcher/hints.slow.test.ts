@@ -1,7 +1,7 @@
 // Follows the hints that `skep start` and its agent print, by running them as a new user would.
 
 import assert from 'node:assert/strict'
-import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
@@ -92,10 +92,5 @@ test('the Cluster tab works when one replica and a cluster take turns in a data 
   const before = readOwn()
   await startAndCall('--replicas=2', `--replica-port=${await freePortSeries()}`)
   assert.deepEqual(readOwn(), before)
-  // Earlier versions overwrote the single replica's credentials like this.
-  for (const [i, path] of credentialsIn('skep-data/r0').entries())
-    copyFileSync(path, credentialsIn('skep-data')[i]!)
-  const foreign = readOwn()
   await startAndCall()
-  assert.notEqual(readOwn()[1], foreign[1])
 })

@@ -64,8 +64,8 @@ export const simulatedLogDisk = (disk: VirtualDisk, location: string): LogDisk =
 }
 
 /**
- * Pads the contents of the log's checkpoint file to its full size of two slots, because a torn first write can
- * leave it shorter.
+ * Pads the contents of the log's checkpoint file to its full size of two slots, because a torn first write
+ * can leave it shorter.
  */
 const padCheckpointFile = (bytes: Uint8Array): Uint8Array => {
   const out = new Uint8Array(2 * CHECKPOINT_SLOT_BYTES)

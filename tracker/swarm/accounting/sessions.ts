@@ -96,7 +96,7 @@ export function applyReport(sessions: Session[], report: Report, limits: Session
 }
 
 /** Returns a session that continues from `baseline`, for the client that sent `report`. */
-export function newSession(report: Report, baseline: ByteTotals): Session {
+function newSession(report: Report, baseline: ByteTotals): Session {
   const { now, family, key, endpoint } = report
   return {
     keys: family === 0 ? [key, 0] : [0, key],

@@ -46,6 +46,6 @@ test('a timestamp refresh finds its peer at positions across the largest table, 
   assertRefreshWorksAtSlot(2 ** 25, 2 ** 25 + UNITS_PER_PAGE)
 })
 
-test('in tables for up to 2^25 peers, a refresh is encoded as in release 0.4.0', () => {
+test('in tables for up to 2^25 peers, a refresh keeps all six check bits', () => {
   assert.equal(assertRefreshWorksAtSlot(2 ** 25 - UNITS_PER_PAGE, 2 ** 25), 1442840512)
 })

@@ -277,8 +277,8 @@ export class TableWriter {
 
   /**
    * True if the stored peer `unit`, which has the announcing client's identity tag, is that client at its old
-   * endpoint. It must have the same port as `family.lookupKey` or the same
-   * address. A client with a passkey may change both. `word0` is the first word of its change record.
+   * endpoint. It must have the same port as `family.lookupKey` or the same address. A client with a passkey
+   * may change both. `word0` is the first word of its change record.
    */
   private isOldEndpointOfClient(family: PeerSetPool, unit: number, word0: number): boolean {
     return (

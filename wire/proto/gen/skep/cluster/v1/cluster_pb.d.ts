@@ -3379,7 +3379,7 @@ export enum AccessList {
   DENY = 2,
 
   /**
-   * Traffic from the networks on this list is dropped. Requires cluster version 4.
+   * Traffic from the networks on this list is dropped.
    *
    * @generated from enum value: ACCESS_LIST_NETWORKS = 3;
    */
@@ -3861,7 +3861,7 @@ export declare const Cluster: GenService<{
   },
   /**
    * Imports existing passkeys, which are stored hashed. The rows of this call and those staged before become
-   * valid together. After a bad row, nothing is imported. Requires cluster version 5.
+   * valid together. After a bad row, nothing is imported.
    *
    * @generated from rpc skep.cluster.v1.Cluster.ImportPasskeys
    */
@@ -3905,7 +3905,7 @@ export declare const Cluster: GenService<{
   /**
    * Returns the next page of the transfer feed: what each announce added to a passkey's statistics. All
    * replicas have the same feed and accept the same cursors. Fails with OUT_OF_RANGE if the cursor is too old,
-   * and with FAILED_PRECONDITION if it belongs to another cluster. Requires cluster version 5.
+   * and with FAILED_PRECONDITION if it belongs to another cluster.
    *
    * @generated from rpc skep.cluster.v1.Cluster.ReadTransfers
    */
@@ -3916,7 +3916,7 @@ export declare const Cluster: GenService<{
   },
   /**
    * Registers or removes hybrid torrents (BEP 52), whose two info_hashes are accounted as one torrent. The call
-   * is idempotent. Leader only. Requires cluster version 5.
+   * is idempotent. Leader only.
    *
    * @generated from rpc skep.cluster.v1.Cluster.ChangeHybridPairs
    */
