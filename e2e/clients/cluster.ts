@@ -52,7 +52,7 @@ export const clusterRounds = (only: string | undefined): readonly string[] =>
  * never announce more often than every five minutes anyway.
  */
 export const runClusterRounds = (part: Part): Promise<void> =>
-  withCluster(part, REPLICA_COUNT, [], async (replicas, group) => {
+  withCluster(part, REPLICA_COUNT, {}, async (replicas, group) => {
     const run = new ClusterRun(part, replicas, group)
     await run.startSeeders()
     for (const round of clusterRounds(part.only))

@@ -13,7 +13,10 @@ import { SHORT_INTERVAL_FLAGS, transfer } from './drivers/pairs.ts'
 import { type Part, withCluster } from './part.ts'
 
 const REPLICA_COUNT = 2
-const REPLICA_FLAGS = ['--host=0.0.0.0,::', '--allow-private-ips=auto', ...SHORT_INTERVAL_FLAGS]
+const REPLICA_OPTIONS = {
+  listenAddresses: ['0.0.0.0', '::'],
+  extraFlags: ['--allow-private-ips=auto', ...SHORT_INTERVAL_FLAGS],
+}
 const READY_TIMEOUT_MS = 60_000
 /** Prefix of every test name, so that `--only near` selects them all. */
 const TEST_NAME_PREFIX = 'near: '
@@ -39,7 +42,7 @@ export const wantsLanTests = (only: string | undefined): boolean =>
 type StartProxy = (host: Host, port: number, ...flags: string[]) => Promise<unknown>
 
 export const runLanTests = (part: Part): Promise<void> =>
-  withCluster(part, REPLICA_COUNT, REPLICA_FLAGS, async (replicas, { programs }) => {
+  withCluster(part, REPLICA_COUNT, REPLICA_OPTIONS, async (replicas, { programs }) => {
     const { suite, clients, folder, only = '' } = part
     const [proxyHost, ...hosts] = part.hosts.slice(REPLICA_COUNT)
     const replica = replicas.all[0]!

@@ -1,6 +1,6 @@
 // What each part of the suite receives, and the cluster that most parts start.
 
-import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { type LaunchOptions, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import type { Suite } from '@skep/testing/harness/suite.ts'
 import { ClientGroup } from './drivers/group.ts'
@@ -19,10 +19,10 @@ export type Part = {
 export async function withCluster(
   { folder, hosts }: Part,
   count: number,
-  flags: readonly string[],
+  options: LaunchOptions,
   test: (replicas: Replicas, group: ClientGroup) => Promise<void>,
 ): Promise<void> {
-  const replicas = new Replicas(folder, hosts.slice(0, count), false, flags)
+  const replicas = Object.assign(new Replicas(folder, hosts.slice(0, count), false, []), options)
   const group = new ClientGroup()
   try {
     replicas.bootstrap(count)

@@ -33,7 +33,7 @@ export const wantsPasskeyTests = (only: string | undefined): boolean =>
 export const passkeyHostCount = (clients: number): number => REPLICA_COUNT + 2 * clients
 
 export const runPasskeyTests = (part: Part): Promise<void> =>
-  withCluster(part, REPLICA_COUNT, ['--passkeys', 'required'], async (replicas, group) => {
+  withCluster(part, REPLICA_COUNT, { extraFlags: ['--passkeys=required'] }, async (replicas, group) => {
     const run = new PasskeyRun(part, replicas, group)
     await part.suite.scenario(TEST_NAMES[0], () => run.checkClients())
     await part.suite.scenario(TEST_NAMES[1], () => run.checkRevocation())

@@ -46,7 +46,7 @@ type ReplicaSlot = Readonly<typeof DEFAULT_PORTS> & {
   readonly flags: Flags
 }
 
-export type LocalOptions = Partial<Pick<Replicas, 'extraFlags' | 'tree' | 'detached'>>
+export type LaunchOptions = Partial<Pick<Replicas, 'extraFlags' | 'tree' | 'detached' | 'listenAddresses'>>
 
 export type ReplicaCondition = 'killed' | 'starting' | 'paused' | 'cut' | 'full' | 'leaving'
 export type Replica = ReplicaSlot & {
@@ -100,6 +100,8 @@ export class Replicas {
   tree = THIS_TREE
   /** If false, replicas stay in this process's session, and so have its CPU priority. */
   detached = true
+  /** The `--host` addresses. By default, a replica listens only on its own IPv4 address. */
+  listenAddresses: readonly string[] | undefined
   /** Extra flags for every replica that is started from now on. */
   extraFlags: readonly string[]
   /** Adapts the flags of a replica that is about to start on the version in `tree`. */
@@ -131,7 +133,7 @@ export class Replicas {
   static async startLocal(
     folder: string,
     count: number,
-    options: LocalOptions = {},
+    options: LaunchOptions = {},
     shardPrefix = '',
   ): Promise<Replicas> {
     const replicas = Object.assign(new Replicas(folder, [], true, []), options)
@@ -217,7 +219,7 @@ export class Replicas {
       log: join(this.folder, `${name}.log`),
       udpPort: slot.udpPort,
       httpPort: slot.httpPort,
-      hosts: [slot.address],
+      hosts: this.listenAddresses ?? [slot.address],
       commandPrefix: slot.host.enter,
       detached: this.detached,
       extraFlags: this.flagsOf(tree, [...flags, ...this.extraFlags, ...args]),

@@ -1,5 +1,5 @@
 import { until } from '../wait.ts'
-import { type LocalOptions, type Replica, Replicas, replicaAddressOf } from './replicas.ts'
+import { type LaunchOptions, type Replica, Replicas, replicaAddressOf } from './replicas.ts'
 
 /** Generous, because processes are slow on a busy machine and a stuck migration fails with any timeout. */
 const MIGRATION_TIMEOUT_MS = 600_000
@@ -19,9 +19,9 @@ export type ShardList = {
 export class ShardedCluster {
   readonly shards = new Map<number, Replicas>()
   private readonly folder: string
-  private readonly options: LocalOptions
+  private readonly options: LaunchOptions
 
-  constructor(folder: string, options: LocalOptions = {}) {
+  constructor(folder: string, options: LaunchOptions = {}) {
     this.folder = folder
     this.options = options
   }

@@ -102,10 +102,7 @@ export class ClusterMessageBuilder {
 }
 
 /** Returns the link's addresses on which the replica listens, excluding IPv6 link-local ones. */
-export const replicaAddressesOnInterface = (
-  { listenAddresses }: ReplicaState,
-  link: NetworkInterface,
-): string[] =>
+const replicaAddressesOnInterface = ({ listenAddresses }: ReplicaState, link: NetworkInterface): string[] =>
   link.addresses
     .map(({ address }) => address)
     .filter((item) => !item.startsWith('fe80:'))
