@@ -77,7 +77,8 @@ const transfers =
           'speed, MB/s': result.megabytesPerSecond,
           'leecher CPU, s/GB': result.leecherCpuSecondsPerGb,
           'seeder CPU, s/GB': result.seederCpuSecondsPerGb,
-          'leecher memory, MB': result.peakAnonymousMemoryBytes / 1e6,
+          // A very short transfer ends before the first sample.
+          'leecher memory, MB': result.peakAnonymousMemoryBytes / 1e6 || Number.NaN,
           'network bytes per byte': result.wireBytesPerContentByte,
         }
       })
