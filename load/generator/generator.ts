@@ -249,8 +249,8 @@ export class Generator {
     if (work.rate > 0) {
       // Send due requests in bursts, rotating through the sources. A generator that has fallen behind catches
       // up on at most 10 ms.
-      if (now - this.nextSendAt > 10) this.nextSendAt = now - 10
       const step = (work.burst * 1000) / work.rate
+      this.nextSendAt = Math.max(this.nextSendAt, now - step - 10)
       while (this.nextSendAt + step <= now) {
         this.nextSendAt += step
         const k = this.nextSocket++ % this.sockets.socketCount
