@@ -47,7 +47,7 @@ export class Report {
     return [...tables, ...this.notes].join('\n\n')
   }
 
-  /** Saves the results on the page of the scenario's group, replacing earlier runs. Returns its path. */
+  /** Saves the results in the file of the scenario's group, replacing earlier runs. Returns its path. */
   save(suite: string, group: string, title: string): string {
     const args = process.argv
       .slice(2)

@@ -148,7 +148,7 @@ export function runBenchmarks(name: string, definition: BenchSuite): Promise<nev
     .option('--quick', 'Check that the scenarios work: one small round, and no other programs.')
     .option('--rounds <n>', 'Number of interleaved rounds.', integerArgumentParser(1))
     .option('--beside <folder>', 'Another checkout of Skep to measure in the same rounds.', parseCheckout)
-    .option('--save', 'Replace the page of each selected group in load/results.')
+    .option('--save', 'Replace the file of each selected group in load/results.')
     .addHelpText('after', `\nScenarios:\n${list.join('\n')}`)
     .action(() => void (command.opts().rivals ??= command.opts().quick ? [] : rivals))
   if (rivals.length > 0)

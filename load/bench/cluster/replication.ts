@@ -1,8 +1,10 @@
 // The replication scenarios: joins, a mixed workload, the size of the cluster, and the bytes per announce.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { toFlags } from '@skep/testing/harness/processes.ts'
 import { httpGet, trackerStats } from '@skep/testing/harness/tracker.ts'
+import { TIME_BUCKET_MS } from '@skep/tracker/swarm/table/layout.ts'
 import type { Workload } from '../../generator/sender.ts'
 import type { Bench, Scenario } from '../runner.ts'
 import {
@@ -117,6 +119,8 @@ async function compareBytes(bench: Bench): Promise<void> {
   const subjects = withLeaderOnly(await startClusters(bench, undefined, ['--snapshot-log-size=8GiB']))
   for (const [event, joinsPermille] of Object.entries({ refreshes: 0, joins: 1000 }))
     await bench.compare(event, subjects, async (subject) => {
+      // A refresh reaches the log only if the peer's timestamp is from an earlier time bucket.
+      if (event === 'refreshes') await sleep(TIME_BUCKET_MS)
       const before = await readCounters(subject.leader, event)
       await measure(
         bench,
