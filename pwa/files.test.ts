@@ -38,7 +38,7 @@ test('explains how to build the web UI when it is missing', () => {
   assert.match(responseText(new WebUiFiles('/nowhere'), '/'), /npm --prefix pwa run build/)
 })
 
-test('the page that a tracker serves links no manifest, because it serves none', () => {
+test('the web UI that a tracker serves links no manifest, because it serves none', () => {
   assert.match(responseText(new WebUiFiles(), '/'), /rel="manifest"/)
   assert.doesNotMatch(responseText(new WebUiFiles(), '/tracker.html'), /manifest/)
 })

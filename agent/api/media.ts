@@ -118,7 +118,7 @@ export class MediaServer {
     if (found instanceof CommandError) return sendError(response, 409, found.message)
     if (found === null) return sendError(response, 404, 'the torrent was removed')
     const range = parseRange(request.headers.range, found.sizeBytes)
-    // Browsers ignore the `download` attribute of a link to another origin, so the URL asks for an attachment.
+    // Browsers ignore the `download` attribute of a cross-origin link, so the URL asks for an attachment.
     const type = path.endsWith('?download') ? null : mediaTypeOf(found.name)
     response.setHeader('accept-ranges', 'bytes')
     response.setHeader('cache-control', 'private, no-store')

@@ -189,7 +189,7 @@ export class ControlServer {
       response.end(method === 'HEAD' ? undefined : text)
     }
     const rejection = this.options.accessControl.findOriginViolation(headers.host, headers.origin)
-    // Any page may read why its pairing request is rejected, so that a web UI can tell its user what to allow.
+    // Any page may read why its pairing request is rejected, so that a web UI can say what to allow.
     if (headers.origin !== undefined && (rejection === null || url === PAIRING_PATH))
       response.setHeader('access-control-allow-origin', headers.origin)
     if (rejection !== null) return respond({ code: 403, text: `${rejection}\n` })

@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT_MS = 15_000
 /** The code of the last pairing link. Some browsers deliver a launch URL twice. */
 export let lastLinkCode = ''
 
-/** Pairs with the agent that serves the web UI, with the code from the page's URL. */
+/** Pairs with the agent that serves the web UI, with the code from the URL fragment. */
 export async function pairFromLink(code: string): Promise<void> {
   if (code === lastLinkCode) return
   lastLinkCode = code

@@ -11,7 +11,7 @@ import {
 import { secretsEqual } from './secrets.ts'
 
 /** Lifetime of a pairing code, in milliseconds. */
-export const PAIRING_CODE_TTL_MS = 2 * 60_000
+const PAIRING_CODE_TTL_MS = 2 * 60_000
 const MAX_ATTEMPTS_PER_CLIENT = 5
 /**
  * Input counts as an attempt only if it starts with this many characters of the code. Random guesses

@@ -1,5 +1,5 @@
-// Scenarios for agents in the cluster. One agent publishes a file from its volume, and another downloads it by
-// info hash alone. The first agent must still seed after its pod is replaced. Both agents find the tracker
+// Scenarios for agents in the cluster. One agent publishes a file from its volume, and another downloads it
+// by info hash alone. The first agent must still seed after its pod is replaced. Both agents find the tracker
 // through its Service. A browser pairs with both agents.
 
 import type { TrackerRow } from '@skep/wire/agent/control.ts'
