@@ -5,6 +5,9 @@ import { limitUnauthenticatedConnections } from './limits/server-connections.ts'
 
 const MAX_CONNECTIONS = 256
 
+/** The result of a probe. `note` describes a problem that does not fail the probe. */
+export type ProbeResult = { readonly ok: boolean; readonly reason: string; readonly note?: string }
+
 export type ProbeHandlers = {
   /** Each probe returns an empty string if healthy, otherwise the reason. */
   live(): string

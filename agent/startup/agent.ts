@@ -3,6 +3,7 @@
 
 import { realpath } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
+import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { Datasets } from '../datasets/datasets.ts'
@@ -17,7 +18,7 @@ import { distinctApiEndpoints, startReportingAgentName } from '../session/tracke
 import { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
 import { WriteBoundary } from '../storage/guard/boundary.ts'
-import { createAndCheckPublishDir, watchPublishFolder } from '../watchers/publish-dir.ts'
+import { isWithin, watchPublishFolder } from '../watchers/publish-dir.ts'
 import { startWatchDirPolling } from '../watchers/watch-dir.ts'
 import { openControlApi } from './api.ts'
 import { lockDataDir } from './data-dir-lock.ts'
@@ -182,3 +183,26 @@ const allowedDirectories = ({
   ...shareDirs,
   ...[publishDir, incompleteDir, datasetDir].filter((path) => path !== null),
 ]
+
+/**
+ * Creates --publish-dir and returns its resolved path. Rejects with a `UsageError` if it contains the data,
+ * download, incomplete, watch or dataset directory.
+ */
+async function createAndCheckPublishDir(path: string, config: AgentConfig): Promise<string> {
+  await makeFolder(path)
+  if (config.incompleteDir !== null) await makeFolder(config.incompleteDir)
+  const folder = await realpath(path)
+  const reservedDirs = {
+    'data-dir': config.dataDir,
+    'download-dir': config.downloadDir,
+    'incomplete-dir': config.incompleteDir,
+    'watch-dir': config.watchDir,
+    'dataset-dir': config.datasetDir,
+  }
+  for (const [flag, other] of Object.entries(reservedDirs))
+    if (other !== null && isWithin(await realpath(other), folder))
+      throw new UsageError(
+        `--${flag} is inside --publish-dir, so its contents would be published; choose another directory`,
+      )
+  return folder
+}

@@ -3,15 +3,12 @@
 // and hidden names are not published, so a file can be copied in under a hidden name and then renamed.
 
 import { hash } from 'node:crypto'
-import { readdir, realpath } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import { isHiddenOrSystemFile, listSourceFiles } from '../create/files.ts'
-import type { AgentConfig } from '../options.ts'
 import type { PublishDirOrigin, TorrentRecord } from '../session/state/state-store.ts'
-import { makeFolder } from '../storage/fs/state-files.ts'
 
 /**
  * Minimum interval between scans, in milliseconds. An entry that is the same in two consecutive scans counts
@@ -54,29 +51,6 @@ type ScannedEntry = {
   isPublished: boolean
   /** The info-hash of the hybrid torrent under which this entry was published before its metadata changed. */
   previousHybridInfoHash?: string | undefined
-}
-
-/**
- * Creates the directory and returns its resolved path. Rejects with a `UsageError` if it contains the data,
- * download, incomplete, watch or dataset directory.
- */
-export async function createAndCheckPublishDir(path: string, config: AgentConfig): Promise<string> {
-  await makeFolder(path)
-  if (config.incompleteDir !== null) await makeFolder(config.incompleteDir)
-  const folder = await realpath(path)
-  const reservedDirs = {
-    'data-dir': config.dataDir,
-    'download-dir': config.downloadDir,
-    'incomplete-dir': config.incompleteDir,
-    'watch-dir': config.watchDir,
-    'dataset-dir': config.datasetDir,
-  }
-  for (const [flag, other] of Object.entries(reservedDirs))
-    if (other !== null && isWithin(await realpath(other), folder))
-      throw new UsageError(
-        `--${flag} is inside --publish-dir, so its contents would be published; choose another directory`,
-      )
-  return folder
 }
 
 /** Scans the directory periodically. Resolves after `signal` aborts and the current scan has ended. */
@@ -191,4 +165,5 @@ const torrentFilePaths = ({
 }: Pick<TorrentRecord, 'name' | 'folder' | 'customPaths'>): string[] =>
   [name, ...Object.values(customPaths)].map((path) => join(folder, path))
 
-const isWithin = (path: string, folder: string): boolean => join(path, sep).startsWith(join(folder, sep))
+export const isWithin = (path: string, folder: string): boolean =>
+  join(path, sep).startsWith(join(folder, sep))

@@ -4,6 +4,7 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { create } from '@bufbuild/protobuf'
 import type { Logger } from '@skep/cli/log.ts'
+import type { ProbeResult } from '@skep/cli/probe-server.ts'
 import { CertificateSchema, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import type { AuditRecord } from '../../admin/control/audit.ts'
@@ -23,7 +24,7 @@ import {
   type WatchedNetworkKeys,
 } from '../../admin/keys/network-key.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
-import type { ProbeResult, StatsPath } from '../../frontend/http/health/health.ts'
+import type { StatsPath } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import { controlApiHostNamesOf } from '../components.ts'

@@ -4,7 +4,7 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Logger } from '@skep/cli/log.ts'
-import type { ProbeResult } from '../../frontend/http/health/health.ts'
+import type { ProbeResult } from '@skep/cli/probe-server.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../ratelimit/lonely-peers.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/status.ts'
 import { ShardRoutes } from '../../shard/ring/routes.ts'

@@ -6,8 +6,9 @@ import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { Worker } from 'node:worker_threads'
+import type { ProbeResult } from '@skep/cli/probe-server.ts'
 import { get } from '../client.case.ts'
-import { type ProbeResult, startHealthServer } from './health.ts'
+import { startHealthServer } from './health.ts'
 
 const probes = {
   live: { ok: true, reason: 'alive' } as ProbeResult,

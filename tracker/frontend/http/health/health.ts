@@ -1,10 +1,9 @@
 // Main-thread side of the health port. Starts the health thread and replies to its status requests.
 
 import { Worker } from 'node:worker_threads'
+import type { ProbeResult } from '@skep/cli/probe-server.ts'
 import { ListenError } from '../common/listen-error.ts'
 
-/** The result of a probe. `note` describes a problem that does not fail the probe. */
-export type ProbeResult = { readonly ok: boolean; readonly reason: string; readonly note?: string }
 export type LivenessAndReadiness = { readonly live: ProbeResult; readonly ready: ProbeResult }
 
 export type HealthOptions = {

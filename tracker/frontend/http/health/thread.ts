@@ -7,13 +7,13 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
+import type { ProbeResult } from '@skep/cli/probe-server.ts'
 import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
 import { monotonicMs } from '../../../threads/state.ts'
 import type {
   HealthOptions,
   HealthThreadMessage,
   LivenessAndReadiness,
-  ProbeResult,
   StatsPath,
   StatsReply,
 } from './health.ts'
