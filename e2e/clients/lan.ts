@@ -87,8 +87,8 @@ export const runLanTests = (part: Part): Promise<void> =>
   })
 
 /**
- * Announces through two proxies, over IPv4 and IPv6. One uses the cluster's groups. The other uses a group that
- * responds only to discovery, and must switch to unicast while the client waits.
+ * Announces through two proxies, over IPv4 and IPv6. One uses the cluster's groups. The other uses a group
+ * that responds only to discovery, and must switch to unicast while the client waits.
  */
 async function testProxies(host: Host, replica: Host, startProxy: StartProxy): Promise<void> {
   const announceList = [

@@ -15,7 +15,9 @@ export type Part = {
   readonly only: string | undefined
 }
 
-/** Runs `test` with a cluster on the part's first `count` hosts. Stops the cluster and the group afterwards. */
+/**
+ * Runs `test` with a cluster on the part's first `count` hosts. Stops the cluster and the group afterwards.
+ */
 export async function withCluster(
   { folder, hosts }: Part,
   count: number,

@@ -1,5 +1,5 @@
-// The libtorrent driver for tests and benchmarks. It runs libtorrent-driver.py, which logs libtorrent's alerts
-// and takes calls on a Unix socket. That socket is reachable from every network namespace.
+// The libtorrent driver for tests and benchmarks. It runs libtorrent-driver.py, which logs libtorrent's
+// alerts and takes calls on a Unix socket. That socket is reachable from every network namespace.
 
 import { execFileSync } from 'node:child_process'
 import { rmSync } from 'node:fs'

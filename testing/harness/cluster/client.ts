@@ -185,7 +185,9 @@ export class ClusterClient {
     )
   }
 
-  /** Announces a new peer in the first swarm from `torrent` on that has room. Every fourth peer is a seeder. */
+  /**
+   * Announces a new peer in the first swarm from `torrent` on that has room. Every fourth peer is a seeder.
+   */
   join(target: ReplicaEndpoint, torrent: number) {
     const { history } = this
     for (let i = 0; i < history.torrentCount; i++) {

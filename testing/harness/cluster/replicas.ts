@@ -1,5 +1,5 @@
-// The cluster launcher for tests and benchmarks: it starts, kills, stops and partitions replica processes. They
-// run either on test hosts with the default ports, or on free loopback ports (`startLocal`).
+// The cluster launcher for tests and benchmarks: it starts, kills, stops and partitions replica processes.
+// They run either on test hosts with the default ports, or on free loopback ports (`startLocal`).
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
@@ -127,8 +127,9 @@ export class Replicas {
   }
 
   /**
-   * Starts `count` replicas on free loopback ports, which needs no root, and waits until all are ready. Shards
-   * share a folder and its network key, and each has its own `shardPrefix` for the names of its replicas.
+   * Starts `count` replicas on free loopback ports, which needs no root, and waits until all are ready.
+   * Shards share a folder and its network key, and each has its own `shardPrefix` for the names of its
+   * replicas.
    */
   static async startLocal(
     folder: string,

@@ -1,5 +1,5 @@
-// The load of load.ts as users behind a load balancer send it. Like BEP 15 clients, they repeat a request after
-// a short timeout, at the next ready replica. Gaps in service are measured.
+// The load of load.ts as users behind a load balancer send it. Like BEP 15 clients, they repeat a request
+// after a short timeout, at the next ready replica. Gaps in service are measured.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { EVENT_COMPLETED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
