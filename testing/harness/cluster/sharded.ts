@@ -1,3 +1,5 @@
+// A sharded deployment of replica processes on free loopback ports.
+
 import { until } from '../wait.ts'
 import { type LaunchOptions, type Replica, Replicas, replicaAddressOf } from './replicas.ts'
 
