@@ -150,7 +150,7 @@ test('credentials survive a restore only if the backup includes them, and a rest
   await without.waitForLog(warning)
   for (const passkey of [imported, issued]) {
     assert.match((await without.get(`/${passkey}${announcePath(7001)}`)).text, /passkey is invalid/)
-    assert.match((await kept.get(`/${passkey}${announcePath(7001)}`)).text, /8:interval/)
+    assert.match((await kept.get(`/${passkey}${announcePath(7001)}`)).text, /8:complete/)
   }
   await clusterClient(`http://127.0.0.1:${kept.control}`, [token]).status({})
   await assert.rejects(clusterClient(`http://127.0.0.1:${without.control}`, [token]).status({}))

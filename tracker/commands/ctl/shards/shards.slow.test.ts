@@ -49,7 +49,7 @@ const announceAll = ({ httpPort }: Replica, passkey: string, port: number, query
         const response = await fetch(
           `${url}&peer_id=-TS0000-00000000${port}&port=${port}&left=5&downloaded=0&${query}`,
         )
-        return (await response.text()).includes('8:interval')
+        return (await response.text()).includes('8:complete')
       }),
     ),
   )
