@@ -156,7 +156,8 @@ export class SimShard {
   async propose(replica: SimReplica, entry: Uint8Array): Promise<boolean> {
     const { deployment, term } = this
     const command =
-      /\{"do":"([a-z ]+)"/.exec(Buffer.from(entry.subarray(0, 48)).toString('latin1'))?.[1] ?? 'access list'
+      /\{"action":"([a-z ]+)"/.exec(Buffer.from(entry.subarray(0, 48)).toString('latin1'))?.[1] ??
+      'access list'
     const wasLeader = this.leader === replica
     deployment.onStep(`before ${command}`, this)
     await deployment.sleep(deployment.random.between(1, 10))
