@@ -32,7 +32,7 @@ export function Agents() {
     setIsPairing(false)
   }
   return (
-    <form class="add" onSubmit={(event) => void add(event)}>
+    <form class="add agents" onSubmit={(event) => void add(event)}>
       <fieldset>
         <legend>{t.agents}</legend>
         <AgentList />
