@@ -6,7 +6,7 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
-import { deriveSwarmListingToken } from '@skep/tracker/admin/keys/network-key.ts'
+import { deriveListingToken } from '@skep/tracker/admin/keys/network-key.ts'
 
 const READY_TIMEOUT_MS = 60_000
 
@@ -39,7 +39,7 @@ export async function startSingleTracker(folder: string): Promise<RunningTracker
     url: `http://127.0.0.1:${http}`,
     controlPort: control,
     dataDir,
-    token: deriveSwarmListingToken(readFileSync(join(dataDir, 'network.key'), 'utf8').trim()),
+    token: deriveListingToken(readFileSync(join(dataDir, 'network.key'), 'utf8').trim()),
     stop: () => program.stop(),
   }
 }

@@ -23,7 +23,7 @@ import {
   trackerConnectionOf,
 } from './swarms/connection-options.ts'
 import { swarmJson } from './swarms/json.ts'
-import { buildPublishRequest, formatPublishResult, matchesRegisteredMetadata } from './swarms/publication.ts'
+import { buildPublishRequest, formatPublishResult, matchesPublication } from './swarms/publication.ts'
 
 /** Default listen port of BitTorrent clients. */
 const DEFAULT_PEER_PORT = 6881
@@ -87,13 +87,13 @@ export async function publishCommand(args: string[]): Promise<number> {
   const pairs = outcomes.flatMap(({ hybridPair }) => hybridPair ?? [])
   if (pairs.length > 0 && connection.maySendControlToken) await registerHybridPairs(connection, pairs)
   else if (pairs.length > 0 && options.passkey !== '') warnOfUnregisteredPairs(REMOTE_TOKEN_HINT)
-  if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfOnlyLoopbackTrackers(publisher.announceUrls)
+  if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfLoopbackOnly(publisher.announceUrls)
   createInvocation(options).printResult(outcomes.flatMap(({ jsonRecords }) => jsonRecords))
   return outcomes.find(({ exitCode }) => exitCode !== OK)?.exitCode ?? OK
 }
 
 /** Warns if the magnet link lists only loopback trackers, which other machines cannot use. */
-function warnIfOnlyLoopbackTrackers(urls: readonly string[]): void {
+function warnIfLoopbackOnly(urls: readonly string[]): void {
   if (urls.every((url) => isLoopbackHost(new URL(url).hostname)))
     printErrorLines(
       "the magnet link works only on this machine; for a link to share, set --http HOST:PORT to the tracker's public address, or start the tracker with --public-url",
@@ -175,7 +175,7 @@ async function retryPublishWithToken(
   const filter = request.infoHash.toHex()
   const { swarms } = await service.call((client) => client.listSwarms({ filter }))
   const existing = swarms.find(({ infoHash }) => Buffer.from(infoHash).equals(request.infoHash))?.publication
-  if (existing !== undefined && !matchesRegisteredMetadata(request, existing))
+  if (existing !== undefined && !matchesPublication(request, existing))
     throw new ExitError(
       `this torrent is already published as ${JSON.stringify(existing.name)}; use --replace to overwrite that`,
     )
@@ -197,7 +197,7 @@ async function publishFile(
     for (const infoHash of swarmHashes(metainfo)) {
       const request = { ...buildPublishRequest(metainfo, infoHash, port), passkey }
       const response = await publish(request)
-      const matchesRequest = matchesRegisteredMetadata(request, response.publication!)
+      const matchesRequest = matchesPublication(request, response.publication!)
       results.push({
         file,
         ...swarmJson({ ...response, infoHash }),

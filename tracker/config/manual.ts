@@ -5,7 +5,7 @@ import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { OPTION_TABLE } from './table.ts'
 
 /** Returns the complete text of docs/reference/configuration.md. */
-export function renderConfigReferenceMarkdown(): string {
+export function renderConfigReference(): string {
   const lines = [
     '# Configuration',
     '',
@@ -34,7 +34,4 @@ export function renderConfigReferenceMarkdown(): string {
 }
 
 if (import.meta.main)
-  writeFileSync(
-    new URL('../../docs/reference/configuration.md', import.meta.url),
-    renderConfigReferenceMarkdown(),
-  )
+  writeFileSync(new URL('../../docs/reference/configuration.md', import.meta.url), renderConfigReference())

@@ -16,7 +16,7 @@ import { findClosestName } from '@skep/cli/suggest.ts'
 import fc from 'fast-check'
 import * as v from 'valibot'
 import { requestTimeoutMsOf } from '../threads/timeouts.ts'
-import { renderConfigReferenceMarkdown } from './manual.ts'
+import { renderConfigReference } from './manual.ts'
 import { OPTIONS } from './options.ts'
 import { addConfigFlags, CONFIG_KEYS, OPTION_TABLE, resolveTrackerConfig } from './table.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
@@ -307,7 +307,7 @@ test('shell completions list every option and are valid in each shell', () => {
 test('docs/reference/configuration.md matches the option table (npm run generate -- docs)', () => {
   assert.equal(
     readFileSync(new URL('../../docs/reference/configuration.md', import.meta.url), 'utf8'),
-    renderConfigReferenceMarkdown(),
+    renderConfigReference(),
   )
 })
 

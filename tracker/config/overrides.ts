@@ -64,7 +64,7 @@ export class OverridableConfig {
   }
 
   /** Replaces each port that is configured as 0 with the port that was bound, so that a restart keeps it. */
-  replaceZeroPortsWithBound(bound: { readonly udpPort: number; readonly httpPort: number }): void {
+  keepBoundPorts(bound: { readonly udpPort: number; readonly httpPort: number }): void {
     const { udpPort, httpPort } = this.config
     this.config = { ...this.config, udpPort: udpPort || bound.udpPort, httpPort: httpPort || bound.httpPort }
   }
@@ -73,7 +73,7 @@ export class OverridableConfig {
    * Validates and saves option overrides, either all or none. Returns an error message, or '' on success. The
    * changes apply at the next start.
    */
-  saveOverridesOrGetError(changes: readonly OptionOverride[]): string {
+  saveOverrides(changes: readonly OptionOverride[]): string {
     const { dataDir } = this.config
     const values = new Map(Object.entries(JSON.parse(readOverrides({ dataDir })?.text ?? '{}') as object))
     for (const { name, value } of changes) {

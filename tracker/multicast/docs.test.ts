@@ -8,7 +8,7 @@ import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
 import { HELP_TEXT_BY_COUNTER, newSidecarEventCounts } from './common/counters.ts'
 import { OPTION_TABLE } from './common/options.ts'
-import { createSidecarMetricsRegistry } from './metrics.ts'
+import { createSidecarMetrics } from './metrics.ts'
 
 const BEGIN_MARKER = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/docs.test.ts -->\n'
 const END_MARKER = '<!-- end of the list -->'
@@ -31,7 +31,7 @@ test('docs/operations/lan-discovery.md lists the current options', () => {
 })
 
 test('docs/reference/metrics.md lists the current sidecar metrics', async () => {
-  const registry = createSidecarMetricsRegistry(() => ({
+  const registry = createSidecarMetrics(() => ({
     eventCounts: newSidecarEventCounts(),
     ready: true,
     joinedInterfaceCount: 1,

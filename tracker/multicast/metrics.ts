@@ -16,7 +16,7 @@ export type MulticastStats = {
 }
 
 /** Creates the registry. `stats` is called on each scrape. */
-export function createSidecarMetricsRegistry(stats: () => MulticastStats): Registry {
+export function createSidecarMetrics(stats: () => MulticastStats): Registry {
   const registry = new Registry()
   const registers = [registry]
   new Counter({

@@ -13,7 +13,7 @@ import {
   encodeUdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { newSidecarEventCounts } from './common/counters.ts'
-import { deriveSidecarEncryptionKey } from './common/encryption.ts'
+import { deriveSidecarKey } from './common/encryption.ts'
 import type { ReplicaState } from './common/replica-state.ts'
 
 const relayModuleOrError = await import('./relay.ts').catch((error: Error) => error)
@@ -75,7 +75,7 @@ async function startRelayWithFakeReplica(replica: (forwarded: ForwardedRequest) 
   free.close()
   const eventCounts = newSidecarEventCounts()
   const systemClocks = new SystemClocks()
-  const keys = [deriveSidecarEncryptionKey('k'.repeat(64))]
+  const keys = [deriveSidecarKey('k'.repeat(64))]
   const clusterMessageBuilder = new ClusterMessageBuilder({
     networkInterface: LOOPBACK_INTERFACE,
     eventCounts,

@@ -66,7 +66,7 @@ export class Relay {
   private readonly replicaConnection: ReplicaUpstream
   private readonly localSubnets: CidrSet
   private readonly discoveryRateLimiter = new QueryRateLimiter()
-  private readonly discoveryConnectRequestBytes = encodeRequest({ kind: 'connect', transactionId: 0 })
+  private readonly discoveryRequest = encodeRequest({ kind: 'connect', transactionId: 0 })
   /** Source address of the current datagram. */
   private readonly clientAddressBytes: Uint8Array = new Uint8Array(16)
   private readonly clientAddressWords: Int32Array = new Int32Array(this.clientAddressBytes.buffer)
@@ -104,7 +104,7 @@ export class Relay {
     for (const groupSocket of this.groupSockets)
       for (let b = 0; b < MAX_READS_PER_SOCKET_PER_LOOP; b++) {
         const n = groupSocket.socket.receive()
-        if (n > 0) this.handleReceivedDatagrams(groupSocket, n)
+        if (n > 0) this.handleDatagrams(groupSocket, n)
         if (n < groupSocket.socket.inbox.slotCount) break
       }
     const { socket } = this.replicaConnection
@@ -115,7 +115,7 @@ export class Relay {
     }
   }
 
-  private handleReceivedDatagrams(groupSocket: GroupSocket, n: number): void {
+  private handleDatagrams(groupSocket: GroupSocket, n: number): void {
     const { eventCounts, systemClocks } = this.options
     eventCounts.received += n
     systemClocks.readClocks()
@@ -148,7 +148,7 @@ export class Relay {
     const kind = datagramKindOf(inbox.bytes, at, length)
     if (kind === DISCOVERY_QUERY) this.onDiscoveryQuery(groupSocket, i, length, arrivedMs)
     else if (kind === NEIGHBOR_MESSAGE) {
-      if (clusterMessageBuilder.receiveSidecarAnnouncement(inbox.bytes.slice(at, at + length), arrivedMs))
+      if (clusterMessageBuilder.receiveAnnouncement(inbox.bytes.slice(at, at + length), arrivedMs))
         this.options.onUnknownToOtherSidecar(this)
     } else if (!looksLikeRequest(inbox, i)) eventCounts.malformed++
     else {
@@ -182,7 +182,7 @@ export class Relay {
       eventCounts.queriesRefused++
     else {
       const at = i * inbox.strideWords * 4 + HEADER_BYTES
-      for (let t = 0; t < 4; t++) this.discoveryConnectRequestBytes[12 + t] = inbox.bytes[at + t]!
+      for (let t = 0; t < 4; t++) this.discoveryRequest[12 + t] = inbox.bytes[at + t]!
       const port = readSockaddrPort(inbox.senders, i * SOCKADDR_WORDS)
       this.replicaConnection.queueRequestForReplica(
         this.clientAddressBytes,
@@ -190,7 +190,7 @@ export class Relay {
         groupSocket.groupAddressBytes,
         PORT_MARKING_DISCOVERY_QUERY,
         arrivedMs,
-        this.discoveryConnectRequestBytes,
+        this.discoveryRequest,
         0,
         CONNECT_BYTES,
       )
@@ -276,7 +276,7 @@ export class Relay {
     systemClocks.readClocks()
     this.replicaConnection.sendLivenessProbe(systemClocks.monotonicMs)
     for (const { socket, groupEndpoint } of this.groupSockets) {
-      const announcement = clusterMessageBuilder.encodeSidecarAnnouncement(systemClocks.monotonicMs)
+      const announcement = clusterMessageBuilder.encodeAnnouncement(systemClocks.monotonicMs)
       if (announcement === null) return
       const { outbox } = socket
       writeSockaddr(outbox.recipients, 0, groupEndpoint, this.networkInterface.index)

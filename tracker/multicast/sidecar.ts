@@ -8,7 +8,7 @@ import { startProbeServer } from '@skep/cli/probe-server.ts'
 import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { networkKeyPath, WatchedNetworkKeys } from '../admin/keys/network-key.ts'
 import { newSidecarEventCounts } from './common/counters.ts'
-import { deriveSidecarEncryptionKey } from './common/encryption.ts'
+import { deriveSidecarKey } from './common/encryption.ts'
 import { groupsForInterfaceFamilies, type NetworkInterface, watchNetworkInterfaces } from './common/links.ts'
 import type { MulticastConfig } from './common/options.ts'
 import { ClusterMessageBuilder } from './common/presence.ts'
@@ -16,7 +16,7 @@ import { ReplicaStatePoller } from './common/replica-state.ts'
 import { SystemClocks } from './common/sockets.ts'
 import { RelayLoop } from './event-loop.ts'
 import { SidecarLock } from './lock.ts'
-import { createSidecarMetricsRegistry } from './metrics.ts'
+import { createSidecarMetrics } from './metrics.ts'
 import { Relay } from './relay.ts'
 
 /** Interval between replica probes and neighbor announcements. */
@@ -32,7 +32,7 @@ export class Sidecar {
   private readonly eventCounts = newSidecarEventCounts()
   private readonly systemClocks = new SystemClocks()
   private readonly networkKeyWatcher: WatchedNetworkKeys
-  private announcementEncryptionKeys: readonly SealingKey[] = []
+  private announcementKeys: readonly SealingKey[] = []
   private readonly replicaStatePoller: ReplicaStatePoller
   private readonly singleInstanceLock: SidecarLock
   private readonly relayLoop: RelayLoop
@@ -57,7 +57,7 @@ export class Sidecar {
       KEY_FILE_POLL_MS,
     )
     this.networkKeyWatcher.subscribe((keys) => {
-      this.announcementEncryptionKeys = keys.map(deriveSidecarEncryptionKey)
+      this.announcementKeys = keys.map(deriveSidecarKey)
     })
     this.singleInstanceLock = new SidecarLock(config.replica)
     this.relayLoop = new RelayLoop((relay, error) => this.onRelayFailed(relay, error))
@@ -80,7 +80,7 @@ export class Sidecar {
 
   /** Starts the probe and metrics server. Rejects if its port is in use. */
   async startHealthServer(): Promise<void> {
-    const metrics = createSidecarMetricsRegistry(() => ({
+    const metrics = createSidecarMetrics(() => ({
       eventCounts: this.eventCounts,
       ready: this.notReadyReason() === '',
       joinedInterfaceCount: this.relays.length,
@@ -155,8 +155,8 @@ export class Sidecar {
       networkInterface,
       eventCounts,
       state: () => this.replicaStatePoller.state,
-      encryptionKeys: () => this.announcementEncryptionKeys,
-      onOtherClusterSeen: (cluster) => this.warnOfOtherClusterInGroup(cluster),
+      encryptionKeys: () => this.announcementKeys,
+      onOtherClusterSeen: (cluster) => this.warnOfOtherCluster(cluster),
     })
     return new Relay({
       networkInterface,
@@ -211,7 +211,7 @@ export class Sidecar {
    * Warns about another cluster on the group, but only once, because the message is unauthenticated and could
    * be sent repeatedly.
    */
-  private warnOfOtherClusterInGroup(cluster: string): void {
+  private warnOfOtherCluster(cluster: string): void {
     if (this.hasWarnedOfOtherCluster) return
     this.hasWarnedOfOtherCluster = true
     this.log.warn(

@@ -83,16 +83,16 @@ export class RateLimiter {
   /**
    * Estimated number of requests that can be served between two recalculations of the rate limit.
    */
-  private estimatedCapacityPerInterval: number
+  private estimatedCapacity: number
   private readonly maxCapacityPerInterval: number
   /** Number of requests admitted since the rate limit was last recalculated. */
   private admittedThisInterval = 0
   /**
    * Histogram of recent requests, by the decaying request count of their sender.
-   * `intervalsInDemandHistory` is the decayed number of recalculation intervals that it covers.
+   * `historyIntervals` is the decayed number of recalculation intervals that it covers.
    */
-  private readonly demandBySenderRequestCount = new Float64Array(DEMAND_HISTOGRAM_BUCKETS)
-  private intervalsInDemandHistory = 0
+  private readonly demandHistogram = new Float64Array(DEMAND_HISTOGRAM_BUCKETS)
+  private historyIntervals = 0
   private halvingPeriodIndex = 0
 
   /**
@@ -103,7 +103,7 @@ export class RateLimiter {
     this.maxBacklogForBursts = maxBacklogForBursts
     this.burstAllowance = new BurstAllowance(perSecond)
     this.maxCapacityPerInterval = (perSecond * LIMIT_UPDATE_INTERVAL_MS) / 1000
-    this.estimatedCapacityPerInterval = this.maxCapacityPerInterval
+    this.estimatedCapacity = this.maxCapacityPerInterval
     this.senderCounters = new SenderCounters(seed, COUNT_HALVING_INTERVAL_MS)
     this.burstRequestsByAddress = new DecayingCounters(BURST_COUNTER_SLOTS, seed, BURST_WINDOW_MS)
     this.requestsByPasskey = new DecayingCounters(PASSKEY_COUNTER_SLOTS, seed)
@@ -133,21 +133,19 @@ export class RateLimiter {
     // A recalculation may be late, so scale by the number of intervals that actually passed.
     const intervals = Math.min(elapsedMs, MIN_UPDATE_GAP_MEANING_IDLE_MS) / LIMIT_UPDATE_INTERVAL_MS
     if (backlogRequests <= MAX_BACKLOG_REQUESTS)
-      this.estimatedCapacityPerInterval = Math.min(
+      this.estimatedCapacity = Math.min(
         this.maxCapacityPerInterval,
-        this.estimatedCapacityPerInterval * CAPACITY_GROWTH_PER_UPDATE ** intervals,
+        this.estimatedCapacity * CAPACITY_GROWTH_PER_UPDATE ** intervals,
       )
     else if (this.admittedThisInterval > 0)
-      this.estimatedCapacityPerInterval = Math.min(
+      this.estimatedCapacity = Math.min(
         this.maxCapacityPerInterval,
         Math.max(ALWAYS_ALLOWED_REQUEST_COUNT, this.admittedThisInterval / intervals / 2),
       )
     this.admittedThisInterval = 0
-    this.rescaleDemandHistogramIfDue(nowMs)
-    this.intervalsInDemandHistory += intervals
-    const cutoff = this.perSenderCutoffForCapacity(
-      this.estimatedCapacityPerInterval * this.intervalsInDemandHistory,
-    )
+    this.rescaleIfDue(nowMs)
+    this.historyIntervals += intervals
+    const cutoff = this.cutoffForCapacity(this.estimatedCapacity * this.historyIntervals)
     this.lightSendersExceedCapacity = cutoff < ALWAYS_ALLOWED_REQUEST_COUNT
     // `cutoff` is the highest per-sender request count that fits into capacity. The counts of flooding
     // addresses scatter around it, so the limit is set to half of it to reject them all.
@@ -158,20 +156,20 @@ export class RateLimiter {
       this.lastOverloadedAtMs = nowMs
     }
     this.burstAllowance.refill(elapsedMs, this.isLimiting && elapsedMs <= MIN_UPDATE_GAP_MEANING_IDLE_MS)
-    this.intervalsInDemandHistory *= DEMAND_DECAY_PER_UPDATE
+    this.historyIntervals *= DEMAND_DECAY_PER_UPDATE
     for (let bucket = 0; bucket < DEMAND_HISTOGRAM_BUCKETS; bucket++)
-      this.demandBySenderRequestCount[bucket]! *= DEMAND_DECAY_PER_UPDATE
+      this.demandHistogram[bucket]! *= DEMAND_DECAY_PER_UPDATE
   }
 
   /**
    * Shifts the demand histogram down when the senders' request counts are halved. Otherwise a flood would be
    * admitted for one interval.
    */
-  private rescaleDemandHistogramIfDue(nowMs: number): void {
+  private rescaleIfDue(nowMs: number): void {
     const epoch = Math.floor(nowMs / COUNT_HALVING_INTERVAL_MS)
     if (epoch === this.halvingPeriodIndex + 1) {
-      this.demandBySenderRequestCount.copyWithin(0, 4)
-      this.demandBySenderRequestCount.fill(0, DEMAND_HISTOGRAM_BUCKETS - 4)
+      this.demandHistogram.copyWithin(0, 4)
+      this.demandHistogram.fill(0, DEMAND_HISTOGRAM_BUCKETS - 4)
     }
     this.halvingPeriodIndex = epoch
   }
@@ -180,11 +178,11 @@ export class RateLimiter {
    * Returns the highest request count such that the recent demand of all senders up to that count fits into
    * `capacity`. Returns NO_REQUEST_LIMIT if all demand fits.
    */
-  private perSenderCutoffForCapacity(capacity: number): number {
+  private cutoffForCapacity(capacity: number): number {
     let sum = 0
     for (let bucket = 0; bucket < DEMAND_HISTOGRAM_BUCKETS; bucket++) {
-      sum += this.demandBySenderRequestCount[bucket]!
-      if (sum > capacity) return lowestRequestCountInBucket(bucket) - 1
+      sum += this.demandHistogram[bucket]!
+      if (sum > capacity) return bucketLowerBound(bucket) - 1
     }
     return NO_REQUEST_LIMIT
   }
@@ -251,7 +249,7 @@ export class RateLimiter {
     mustCommit: boolean,
     hasPasskey: boolean,
   ): boolean {
-    this.demandBySenderRequestCount[demandBucketOf(requestCount)]!++
+    this.demandHistogram[demandBucketOf(requestCount)]!++
     if (requestCount > this.maxRecentRequestsPerSender || isFloodOnset) {
       const isBurst =
         this.hasRoomForBursts &&
@@ -276,5 +274,5 @@ const demandBucketOf = (requestCount: number): number => {
 }
 
 /** Returns the lowest request count that falls into a bucket of the demand histogram. */
-const lowestRequestCountInBucket = (bucket: number): number =>
+const bucketLowerBound = (bucket: number): number =>
   bucket < 4 ? bucket : (4 + (bucket & 3)) * 2 ** ((bucket >> 2) - 2)

@@ -20,7 +20,7 @@ test('estimates rates and shares of networks and torrents across all front ends'
     for (const talkers of frontEnds) {
       talkers.halveCountsIfDue(nowMs)
       for (let i = 0; i < 3; i++) {
-        const weight = talkers.countRequestsAndGetSampleWeight(10)
+        const weight = talkers.nextSampleWeight(10)
         if (weight === 0) continue
         const heavy = (nowMs + i) % 3 === 0
         const other = (nowMs * 7 + i * 131) & 0xffffff

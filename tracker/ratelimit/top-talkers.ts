@@ -78,7 +78,7 @@ export class TopTalkersSampler {
    * Counts `n` more requests. Returns the weight with which to record one of them as a sample, or 0 if no
    * sample is due.
    */
-  countRequestsAndGetSampleWeight(n: number): number {
+  nextSampleWeight(n: number): number {
     this.requestsSinceSample += n
     if (this.requestsSinceSample < this.requestsPerSample) return 0
     const weight = this.requestsSinceSample
@@ -88,7 +88,7 @@ export class TopTalkersSampler {
 
   /** Counts one announce and samples it if due. The address is given as words in network order. */
   recordAnnounce(isIpv6: boolean, address: Int32Array, infoHash: Int32Array, action: number): void {
-    const weight = this.countRequestsAndGetSampleWeight(1)
+    const weight = this.nextSampleWeight(1)
     if (weight === 0) return
     this.recordNetworkSample(address[0]!, address[1]!, isIpv6, weight, action)
     this.recordTorrentSample(infoHash, 0, weight)

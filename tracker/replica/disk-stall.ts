@@ -52,7 +52,7 @@ export class DiskFailureHandler<T> {
   }
 
   /** Starts or stops rejecting changes according to whether a majority of the voters can write to disk. */
-  updateLacksWritableMajority(confState: ConfState, term: number, nowMs: number): void {
+  checkMajority(confState: ConfState, term: number, nowMs: number): void {
     const { memberId, diskHealth, events, batcher } = this.options
     diskHealth.recordDiskState(memberId, this.isDiskFailing, nowMs)
     const fails = diskHealth.lacksWritableMajority(confState, nowMs)
@@ -63,17 +63,17 @@ export class DiskFailureHandler<T> {
   }
 
   /** Rejects waiting changes and notifies the other members. Called periodically until the log recovers. */
-  rejectChangesAndNotifyMembers(status: Status, nowMs: number): void {
+  rejectAndNotify(status: Status, nowMs: number): void {
     const { feed, forwarder, notifyIntervalMs, transport } = this.options
     feed.rejectUnbatchedChanges()
     // Report the outcome of in-flight batches as unknown, because clients cannot wait for the disk to
     // recover.
     forwarder.timeOutChanges(Number.POSITIVE_INFINITY)
-    feed.notifyFrontEndsOfOutcomes()
+    feed.notifyFrontEnds()
     if (nowMs < this.membersNotifiedAtMs + notifyIntervalMs) return
     if (status.role === 'leader' && nowMs < this.failingSinceMs! + LEADERSHIP_TRANSFER_DELAY_MS) return
     this.membersNotifiedAtMs = nowMs
-    this.notifyMembersOfDiskFailure(status)
+    this.notifyMembers(status)
     transport.flush()
   }
 
@@ -91,7 +91,7 @@ export class DiskFailureHandler<T> {
     for (const to of this.options.otherMemberIds()) transport.sendKeepalive(group, to)
   }
 
-  private notifyMembersOfDiskFailure({ role, term }: Status): void {
+  private notifyMembers({ role, term }: Status): void {
     const { transport, group, memberId } = this.options
     const isLeader = role === 'leader'
     const successor = isLeader && !this.lacksWritableMajority ? this.options.pickNextLeader() : 0

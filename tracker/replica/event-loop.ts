@@ -55,7 +55,7 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
     s.publishMemberState()
     if (didWork === ITERATION_DID_WORK) continue
     if (didWork === ITERATION_AWAITS_WRITE) {
-      if (!(await awaitDiskWriteOrRecoverLog(s, now, loopStats))) return
+      if (!(await awaitLogWrite(s, now, loopStats))) return
       member.finishAfterLogWrite(s.now())
       s.publishMemberState()
       continue
@@ -65,7 +65,7 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
 }
 
 /** Awaits the current write, recovering the log if it fails. Returns false if the loop was stopped first. */
-const awaitDiskWriteOrRecoverLog = async (
+const awaitLogWrite = async (
   s: EventLoopOptions,
   startMs: number,
   loopStats: EventLoopStats,

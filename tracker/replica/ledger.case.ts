@@ -139,7 +139,7 @@ export class FakeClientFeed implements ChangeFeed<Batch> {
     )
     return timedOut.length
   }
-  notifyFrontEndsOfOutcomes(): void {}
+  notifyFrontEnds(): void {}
   encodeEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
     return encodeJson({ timeMs, sections: sections.map((s) => decodeJson<EncodedBatch>(s)) })
   }

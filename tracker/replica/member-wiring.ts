@@ -84,7 +84,7 @@ export function createMemberComponents<T>(options: MemberOptions<T>, nowMs: numb
       candidacy.electionTimer.postponeCampaign(hooks.now(), votersOf(replica.confState).length),
     releaseLease,
   })
-  const { forwarder, batcher } = createBatchingComponents(options, hooks, linger, () => replica)
+  const { forwarder, batcher } = createBatching(options, hooks, linger, () => replica)
   const entrySource = createEntrySource(batcher, hooks)
   const send = (_: number, to: number, message: Uint8Array) => outgoingMessages.send(to, message, hooks.now())
   const timing = { tickMs, electionTicks, heartbeatTicks: TICKS_PER_HEARTBEAT }
@@ -106,7 +106,7 @@ export function createMemberComponents<T>(options: MemberOptions<T>, nowMs: numb
     events,
     outgoingMessages,
     setProposalsPaused: (paused) => {
-      batcher.isPausedForLeaderTransfer = paused
+      batcher.isPausedForTransfer = paused
     },
   })
   const diskFailureHandler = new DiskFailureHandler({
@@ -140,7 +140,7 @@ export function createMemberComponents<T>(options: MemberOptions<T>, nowMs: numb
 /**
  * Creates the components that send this member's batches to the leader and, as leader, propose all batches.
  */
-function createBatchingComponents<T>(
+function createBatching<T>(
   options: MemberOptions<T>,
   hooks: MemberHooks,
   linger: Linger,
@@ -157,7 +157,7 @@ function createBatchingComponents<T>(
     sendBatch,
     resendAfterMs: keepaliveMs,
     requestTimeoutMs: options.requestTimeoutMs,
-    onOwnIdUsedByOtherProcess: (batchIncarnation, number) =>
+    onDuplicateProcess: (batchIncarnation, number) =>
       hooks.stopAsDuplicateOrStale(batchFromOtherProcessMessage(batchIncarnation, number)),
   })
   const batcher = new LeaderBatcher({
@@ -166,7 +166,7 @@ function createBatchingComponents<T>(
     feed,
     linger,
     forwarder,
-    areProposalsPaused: () => hooks.leaveJointGuard().pendingLeaveJointProposal !== null,
+    areProposalsPaused: () => hooks.leaveJointGuard().pendingProposal !== null,
     hasUncommittedEntries: () => replica().status.commit < replica().status.lastIndex,
     sendRejection: (to, batchIncarnation, number) =>
       transport.sendBatchVerdict(group, to, batchIncarnation, number, VERDICT_BATCH_REJECTED),

@@ -51,10 +51,7 @@ test('batches of several members share log entries, and commit notifications are
   const entries = c.leader!.member.replica.status.lastIndex - before
   assert.deepEqual(c.countOutcomes(), { applied: 180 })
   assert.ok(entries < 60, `${entries} entries for 180 changes`)
-  assert.ok(
-    c.leader!.member.piggybackedCommitNoticeCount > 20,
-    `${c.leader!.member.piggybackedCommitNoticeCount}`,
-  )
+  assert.ok(c.leader!.member.piggybackedCount > 20, `${c.leader!.member.piggybackedCount}`)
 })
 
 test('under load an entry waits for the previous commit, unless the round trip is slow', async () => {
@@ -210,7 +207,7 @@ test('a restarted voter neither votes nor campaigns for one election timeout', a
   // Member 12 is cut off from the leader and campaigns repeatedly with an up-to-date log. Member 11 still
   // hears the leader, so it does not vote for 12.
   await c.runFor(500)
-  old.member.batcher.isPausedForLeaderTransfer = true
+  old.member.batcher.isPausedForTransfer = true
   c.partition([old.id], [12])
   await c.runFor(4000)
   assert.equal(c.leader, old)

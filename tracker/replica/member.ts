@@ -50,7 +50,7 @@ export class Member<T> {
    */
   private hasJustReceivedEntries = false
   /** Start time of the last loop iteration. */
-  private loopIterationStartedAtMs = 0
+  private iterationStartMs = 0
   private readonly linger: Linger
   private leaveJointGuard: LeaveJointGuard
   private readonly leadershipTransfers: LeadershipTransfers
@@ -141,8 +141,8 @@ export class Member<T> {
   }
 
   /** Number of commit notifications that were piggybacked on another frame. */
-  get piggybackedCommitNoticeCount(): number {
-    return this.outgoingMessages.piggybackedCommitNoticeCount
+  get piggybackedCount(): number {
+    return this.outgoingMessages.piggybackedCount
   }
 
   /** Returns true if this member holds a lease and may serve reads. */
@@ -159,12 +159,12 @@ export class Member<T> {
     this.nowMs = nowMs
     this.replica.runElapsedTicks(nowMs)
     this.refreshStatus()
-    this.diskFailureHandler.updateLacksWritableMajority(this.replica.confState, this.raftStatus.term, nowMs)
+    this.diskFailureHandler.checkMajority(this.replica.confState, this.raftStatus.term, nowMs)
     this.maybeCampaign()
     this.leadershipTransfers.advanceOrStartTransfer(this.raftStatus, nowMs)
     if (!this.hasJustReceivedEntries) this.forwarder.sendDueBatches(nowMs)
     this.hasJustReceivedEntries = false
-    this.loopIterationStartedAtMs = nowMs
+    this.iterationStartMs = nowMs
     const didWork = this.replica.runOnce(nowMs)
     this.outgoingMessages.sendDelayedAppendsIfDue(nowMs)
     this.refreshStatus()
@@ -176,7 +176,7 @@ export class Member<T> {
   finishAfterLogWrite(nowMs: number): void {
     this.nowMs = nowMs
     const installed = this.replica.snapshotBeingInstalled
-    this.linger.recordProposeAndWriteTime(nowMs - this.loopIterationStartedAtMs)
+    this.linger.recordProposeAndWriteTime(nowMs - this.iterationStartMs)
     this.replica.finishAfterLogWrite(nowMs)
     if (installed !== null) {
       this.forwarder.onSnapshotRestored()
@@ -265,7 +265,7 @@ export class Member<T> {
   private stepRaftMessage(frame: Frame): boolean {
     const type = raftMessageType(frame.body)
     const { nowMs } = this
-    if (this.candidacy.ignoresMessageSoonAfterRestart(type, nowMs)) return false
+    if (this.candidacy.ignoresAfterRestart(type, nowMs)) return false
     // A MsgSnap is valid only at the head of a stream, which carries its data.
     if (type === MSG_SNAP) return false
     if (type === MSG_HEARTBEAT)
@@ -336,11 +336,11 @@ export class Member<T> {
     }
     if (status.role === 'leader') this.candidacy.electionTimer.resetTimer(nowMs)
     if (status.leader !== was.leader || status.term !== was.term || status.role !== was.role)
-      this.onLeaderTermOrRoleChange(was)
+      this.onStatusChange(was)
     this.renewLease()
   }
 
-  private onLeaderTermOrRoleChange(was: Status): void {
+  private onStatusChange(was: Status): void {
     const { raftStatus, nowMs, events, peers } = this
     if (raftStatus.leader !== was.leader) {
       if (raftStatus.leader === 0)
@@ -364,7 +364,7 @@ export class Member<T> {
   }
 
   private onLeadershipChange(isLeader: boolean, nowMs: number): void {
-    this.leaveJointGuard.forgetLeaveJointProposal()
+    this.leaveJointGuard.forgetProposal()
     this.leadershipTransfers.onBecameLeader(isLeader ? nowMs : Number.POSITIVE_INFINITY)
     this.options.onLeadershipChange?.(isLeader)
   }
@@ -409,9 +409,9 @@ export class Member<T> {
       nowMs,
       this.options.log.writeFailure?.message ?? '',
     )
-    this.diskFailureHandler.updateLacksWritableMajority(this.replica.confState, this.raftStatus.term, nowMs)
+    this.diskFailureHandler.checkMajority(this.replica.confState, this.raftStatus.term, nowMs)
     this.refreshStatus()
-    this.diskFailureHandler.rejectChangesAndNotifyMembers(this.raftStatus, nowMs)
+    this.diskFailureHandler.rejectAndNotify(this.raftStatus, nowMs)
   }
 
   /** Called when the log has recovered and the failed write is complete. Call `finishAfterLogWrite` next. */
@@ -429,7 +429,7 @@ export class Member<T> {
    * Called when the connection to `member` is established. Earlier batches may have been lost and are resent.
    */
   onMemberConnected(member: number): void {
-    if (member === this.raftStatus.leader) this.forwarder.scheduleResendOfAllBatches()
+    if (member === this.raftStatus.leader) this.forwarder.scheduleResend()
   }
 
   /** Discards the lease timestamps of `member`, which has restarted. */
@@ -457,7 +457,7 @@ export class Member<T> {
 
   /** Proposes a log entry that is not part of a batch (see `Replica.propose`). */
   async propose(data: Uint8Array): Promise<ProposalOutcome> {
-    await this.leaveJointGuard.pendingLeaveJointProposal
+    await this.leaveJointGuard.pendingProposal
     return this.replica.propose(data)
   }
 

@@ -24,11 +24,11 @@ export type OutgoingMessagesOptions = {
 
 export class OutgoingMessages {
   private readonly options: OutgoingMessagesOptions
-  private readonly delayedEmptyAppendsByMember = new Map<number, Uint8Array>()
+  private readonly delayedAppends = new Map<number, Uint8Array>()
   private delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
   /** Number of commit notifications that were merged into another append. */
-  piggybackedCommitNoticeCount = 0
+  piggybackedCount = 0
 
   constructor(options: OutgoingMessagesOptions) {
     this.options = options
@@ -39,8 +39,8 @@ export class OutgoingMessages {
     switch (raftMessageType(message)) {
       case MSG_APP:
         if (message.length < MAX_EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
-          if (this.delayedEmptyAppendsByMember.has(to)) this.piggybackedCommitNoticeCount++
-          this.delayedEmptyAppendsByMember.set(to, Uint8Array.from(message))
+          if (this.delayedAppends.has(to)) this.piggybackedCount++
+          this.delayedAppends.set(to, Uint8Array.from(message))
           this.delayedAppendsDueAtMs = Math.min(
             this.delayedAppendsDueAtMs,
             nowMs + this.options.linger.lingerMs,
@@ -51,7 +51,7 @@ export class OutgoingMessages {
         if (!this.options.canSendEntries(to)) return
         // Every append carries the current commit index, so a delayed empty append to the same member is
         // redundant.
-        if (this.delayedEmptyAppendsByMember.delete(to)) this.piggybackedCommitNoticeCount++
+        if (this.delayedAppends.delete(to)) this.piggybackedCount++
         break
       case MSG_SNAP:
         this.options.sendSnapshotMessage(to, message)
@@ -73,7 +73,7 @@ export class OutgoingMessages {
 
   /** Discards all delayed messages. Called when the term changes. */
   discardDelayedMessages(): void {
-    this.delayedEmptyAppendsByMember.clear()
+    this.delayedAppends.clear()
     this.delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
     this.lastTimeoutNow = null
   }
@@ -84,8 +84,8 @@ export class OutgoingMessages {
 
   sendDelayedAppendsIfDue(nowMs: number): void {
     if (nowMs < this.delayedAppendsDueAtMs) return
-    for (const [to, message] of this.delayedEmptyAppendsByMember) this.options.send(to, message)
-    this.delayedEmptyAppendsByMember.clear()
+    for (const [to, message] of this.delayedAppends) this.options.send(to, message)
+    this.delayedAppends.clear()
     this.delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
   }
 }

@@ -14,13 +14,13 @@ export type MemberContact = {
 
 export class MemberContacts {
   private readonly contactsById = new Map<number, MemberContact>()
-  private readonly maxClusterVersionByMember = new Map<number, number>()
+  private readonly maxVersions = new Map<number, number>()
   /** Members from which a snapshot was withheld because their version is too old. */
-  private readonly memberIdsDeniedSnapshot = new Set<number>()
+  private readonly snapshotWithheldFrom = new Set<number>()
 
   recordContact(frame: Frame, nowMs: number): void {
     const { from: id, diskFailing, maxClusterVersion: clusterVersion, term } = frame
-    this.maxClusterVersionByMember.set(id, clusterVersion)
+    this.maxVersions.set(id, clusterVersion)
     const known = this.contactsById.get(id)
     if (known === undefined) {
       this.contactsById.set(id, { id, lastContactAtMs: nowMs, diskFailing, term })
@@ -33,12 +33,12 @@ export class MemberContacts {
 
   /** Records the cluster version that a connecting member supports, even if it is then rejected. */
   setMaxClusterVersion(id: number, clusterVersion: number): void {
-    this.maxClusterVersionByMember.set(id, clusterVersion)
+    this.maxVersions.set(id, clusterVersion)
   }
 
   /** Returns the highest cluster version that a member supports, or 0 if it is unknown. */
   maxClusterVersionOf(id: number): number {
-    return this.maxClusterVersionByMember.get(id) ?? 0
+    return this.maxVersions.get(id) ?? 0
   }
 
   /**
@@ -51,7 +51,7 @@ export class MemberContacts {
   }
 
   recordSnapshotWithheld(id: number): void {
-    this.memberIdsDeniedSnapshot.add(id)
+    this.snapshotWithheldFrom.add(id)
   }
 
   /**
@@ -59,7 +59,7 @@ export class MemberContacts {
    * record.
    */
   takeSnapshotWithheldFlag(id: number): boolean {
-    return this.memberIdsDeniedSnapshot.delete(id)
+    return this.snapshotWithheldFrom.delete(id)
   }
 
   /** Returns a text such as `silent for 812 ms`, or '' if the member was never heard from. */

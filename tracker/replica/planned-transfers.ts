@@ -41,7 +41,7 @@ export class LeadershipTransfers {
     readonly onFinished: (reason: string) => void
   } | null = null
   private timeoutNowSentAtMs = 0
-  private leaderPriorityCheckedAtMs = Number.POSITIVE_INFINITY
+  private priorityCheckedAtMs = Number.POSITIVE_INFINITY
   /**
    * True from this member's election until the next membership change. During that time, a leader that was
    * chosen by an administrator does not yield to a higher-priority member.
@@ -63,7 +63,7 @@ export class LeadershipTransfers {
    * Called with the current time when this member becomes leader, and with Infinity when it stops leading.
    */
   onBecameLeader(nowMs: number): void {
-    this.leaderPriorityCheckedAtMs = nowMs
+    this.priorityCheckedAtMs = nowMs
     this.hasSameMembersSinceElection = true
     this.isLeaderByRequestedTransfer = false
   }
@@ -167,13 +167,13 @@ export class LeadershipTransfers {
     }
     if (
       !transfersToHighestPriority ||
-      nowMs < this.leaderPriorityCheckedAtMs + LEADER_PRIORITY_CHECK_KEEPALIVES * keepaliveMs
+      nowMs < this.priorityCheckedAtMs + LEADER_PRIORITY_CHECK_KEEPALIVES * keepaliveMs
     )
       return
     this.isLeaderByRequestedTransfer ||=
       this.hasSameMembersSinceElection && this.options.isLeaderByRequestedTransfer()
     if (this.isLeaderByRequestedTransfer) return
-    this.leaderPriorityCheckedAtMs = nowMs
+    this.priorityCheckedAtMs = nowMs
     const to = this.pickNextLeaderId(nowMs)
     if (to !== 0 && leaderPriorityOf(to) > leaderPriorityOf(memberId)) void this.beginTransfer(to, nowMs)
   }

@@ -102,7 +102,7 @@ export const udpOptionsOf = (
 ) => ({
   ringBuffersByWorker,
   port: config.udpPort,
-  proxied: udpEndpointForProxiesOf(config, sources),
+  proxied: proxyPortOf(config, sources),
   limits: {
     requestTimeoutMs: requestTimeoutMsOf(config),
     maxResponseBytes: config.udpMaxResponseBytes,
@@ -114,7 +114,7 @@ export const udpOptionsOf = (
  * Returns the UDP endpoint for proxies, or null if it is disabled. Startup continues if its port is in use,
  * unless it was configured explicitly.
  */
-const udpEndpointForProxiesOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) =>
+const proxyPortOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) =>
   config.proxiedUdpPort === 0
     ? null
     : {

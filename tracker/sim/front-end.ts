@@ -130,7 +130,7 @@ export class FrontEnd {
   private nextWakeAtMs = Number.POSITIVE_INFINITY
 
   constructor(parts: FrontEndDependencies) {
-    const { store, sharedServingState: replicaStatus, ringBuffers, clock, seed } = parts
+    const { store, sharedServingState: servingState, ringBuffers, clock, seed } = parts
     this.dependencies = parts
     this.udpAndBrowserRingBuffers = [
       ringBuffers,
@@ -146,7 +146,7 @@ export class FrontEnd {
     const pendingCommits = new PendingCommits(changeRing.slotCount, changeRing.tail)
     this.pendingCommitTable = pendingCommits
     const packetHandler = new PacketHandler({
-      lonelyPeers: new LonelyPeerIntervals(replicaStatus, seed),
+      lonelyPeers: new LonelyPeerIntervals(servingState, seed),
       store,
       announcer: announcerWithInjectedBug(parts.injectedBug, store, seed),
       connectionIds: new ConnectionIds(store),
@@ -171,7 +171,7 @@ export class FrontEnd {
       changeRing,
       peerRefreshRing,
       commitResultRing: new OutcomeRing(ringBuffers.commitResultRingBuffer),
-      replicaStatus,
+      servingState,
       counts: udpEventCounts,
       coalescer: new WakeupCoalescer(0),
       requestTimeoutMs: parts.injectedBug === 'serves-expired-requests' ? Infinity : REQUEST_TIMEOUT_MS,
@@ -212,7 +212,7 @@ export class FrontEnd {
 
   private runWorkerLoopUntilIdle(): void {
     const { changeRing, udpWorkerLoop, dependencies } = this
-    udpWorkerLoop.pollAllSocketsNextIteration()
+    udpWorkerLoop.scheduleFullPoll()
     for (;;) {
       const first = changeRing.tail
       const busy = udpWorkerLoop.runIteration()

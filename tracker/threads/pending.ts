@@ -30,19 +30,19 @@ export class PendingChanges<P extends PendingCommit> {
   /** Pending changes by ring slot. Null if the slot is free or the change's result has been handled. */
   private readonly pendingChangeBySlot: (P | null)[]
   /** Sequence number of the oldest change that is still pending. */
-  private oldestPendingSequenceNumber: number
-  private isWaitingForCommitResults = false
+  private oldestSequence: number
+  private isAwaitingResults = false
 
   constructor(producer: FrontEndRingBuffers) {
     this.changeRing = new ChangeRing(producer.changeRingBuffer)
     this.commitResultRing = new OutcomeRing(producer.commitResultRingBuffer)
     this.pendingChangeBySlot = new Array<P | null>(this.changeRing.slotCount).fill(null)
-    this.oldestPendingSequenceNumber = this.changeRing.tail
+    this.oldestSequence = this.changeRing.tail
   }
 
   /** Number of slots in use, from the oldest pending change to the newest. */
   get usedSlotCount(): number {
-    return (this.changeRing.tail - this.oldestPendingSequenceNumber) | 0
+    return (this.changeRing.tail - this.oldestSequence) | 0
   }
 
   /**
@@ -72,16 +72,16 @@ export class PendingChanges<P extends PendingCommit> {
    * returns true, it is called again on the next event loop iteration.
    */
   watchCommitResults(drain: () => boolean): void {
-    if (this.isWaitingForCommitResults || this.usedSlotCount === 0) return
-    this.isWaitingForCommitResults = true
+    if (this.isAwaitingResults || this.usedSlotCount === 0) return
+    this.isAwaitingResults = true
     const wake = (): void => {
-      this.isWaitingForCommitResults = false
+      this.isAwaitingResults = false
       if (drain()) {
-        this.isWaitingForCommitResults = true
+        this.isAwaitingResults = true
         setImmediate(wake)
       } else this.watchCommitResults(drain)
     }
-    const wait = this.markAsleepUnlessResultsReady()
+    const wait = this.tryMarkAsleep()
       ? Atomics.waitAsync(this.commitResultRing.controlWords, 32, 1, MAX_SLEEP_AWAITING_COMMIT_MS)
       : null
     if (wait?.async) void wait.value.then(wake)
@@ -92,7 +92,7 @@ export class PendingChanges<P extends PendingCommit> {
    * Tells the replica thread that this front end is going to sleep. Returns false, and stays awake, if
    * results of changes are already available.
    */
-  private markAsleepUnlessResultsReady(): boolean {
+  private tryMarkAsleep(): boolean {
     this.commitResultRing.setFrontEndSleeping(true)
     if (!this.commitResultRing.hasUnreadOutcome()) return true
     this.commitResultRing.setFrontEndSleeping(false)
@@ -110,10 +110,10 @@ export class PendingChanges<P extends PendingCommit> {
       for (let i = 0; i < changeCount; i++) settle((firstSequenceNumber + i) | 0, outcome)
     }
     while (
-      this.oldestPendingSequenceNumber !== changeRing.tail &&
-      this.pendingChangeBySlot[this.oldestPendingSequenceNumber & changeRing.indexMask] === null
+      this.oldestSequence !== changeRing.tail &&
+      this.pendingChangeBySlot[this.oldestSequence & changeRing.indexMask] === null
     )
-      this.oldestPendingSequenceNumber = (this.oldestPendingSequenceNumber + 1) | 0
+      this.oldestSequence = (this.oldestSequence + 1) | 0
   }
 
   pendingChangeAt(sequence: number): P | null {
@@ -128,7 +128,7 @@ export class PendingChanges<P extends PendingCommit> {
   /** Calls `abandon` once for each change that has waited longer than `waitMs`. */
   abandonTimedOutChanges(nowMs: number, waitMs: number, abandon: (change: P) => void): void {
     const { changeRing } = this
-    for (let n = this.oldestPendingSequenceNumber; n !== changeRing.tail; n = (n + 1) | 0) {
+    for (let n = this.oldestSequence; n !== changeRing.tail; n = (n + 1) | 0) {
       const change = this.pendingChangeAt(n)
       if (change === null || change.timedOut) continue
       if (nowMs - change.submittedAtMs <= waitMs) return

@@ -18,7 +18,7 @@ export type ConsumerThreadOptions = {
 
 const options = workerData as ConsumerThreadOptions
 const { producer } = options
-const sharedReplicaState = new SharedReplicaState(options.control)
+const servingState = new SharedReplicaState(options.control)
 const changeRing = new ChangeRing(producer.changeRingBuffer)
 const refreshRing = new WordRing(producer.peerRefreshRingBuffer)
 const commitResultRing = new OutcomeRing(producer.commitResultRingBuffer)
@@ -51,12 +51,12 @@ while (
   for (let i = 0; i < m; i++) checksums[1] = (Math.imul(checksums[1]!, 31) + refreshReadBuffer[i]!) | 0
   consumedRefreshWordCount += m
   if (n + m > 0) continue
-  const sleep = sharedReplicaState.sleepReplicaThread(1000)
+  const sleep = servingState.sleepReplicaThread(1000)
   if (changeRing.readableCount() > 0 || refreshRing.readableCount() > 0) {
-    sharedReplicaState.clearReplicaSleepFlag()
+    servingState.clearReplicaSleepFlag()
     continue
   }
   if (sleep.async) await sleep.value
-  sharedReplicaState.clearReplicaSleepFlag()
+  servingState.clearReplicaSleepFlag()
 }
 clearInterval(keepAliveTimer)

@@ -58,10 +58,10 @@ export function webTorrentTarget(): FuzzTarget {
   const replica = new LocalReplica()
   // Stop the replica's own loop. The target steps it manually.
   void replica.stop()
-  const { store, sharedState: replicaStatus, changeRingBuffers } = replica
+  const { store, sharedState: servingState, changeRingBuffers } = replica
   const tracker = new WebTracker({
     store,
-    replicaStatus,
+    servingState,
     changeRingBuffers,
     counts: createWebCounts(),
     registry: new PeerRegistry(),
@@ -98,8 +98,8 @@ export function webTorrentTarget(): FuzzTarget {
     if (random.below(16) !== 0) return
     tracker.runPeriodicChecks(nowMs)
     tracker.refreshPeers(nowMs)
-    tracker.pendingChanges.publishToReplicaThread(replicaStatus)
+    tracker.pendingChanges.publishToReplicaThread(servingState)
     replica.applyQueuedChanges()
-    tracker.respondToFinishedCommits()
+    tracker.respondAfterCommits()
   })
 }

@@ -46,7 +46,7 @@ type AuditSink = (audited: AuditRecord) => void
  * Returns an authorization check that runs before a request's body is read. It throws if the caller lacks
  * permission, and audits the denial.
  */
-export const createAuditingPermissionCheck =
+export const createPermissionCheck =
   (audit: AuditSink) =>
   ({ method, values }: HandlerContext): void => {
     const { caller, address } = values.get(CALLER_CONTEXT_KEY)

@@ -65,7 +65,7 @@ export function createClusterStateEditor(
   const commitEntry = async (entry: Uint8Array): Promise<AdminChangeResult> => {
     // Before bootstrap, the table that a change was validated against is not the cluster's state.
     const outcome = store.clusterId === '' ? 'refused' : await propose(entry)
-    return proposalOutcomeToChangeResult(outcome, outcome === 'refused' ? await leaderHint() : '')
+    return toChangeResult(outcome, outcome === 'refused' ? await leaderHint() : '')
   }
   let last: Promise<unknown> = Promise.resolve()
   /** Serializes changes, so that a change's preconditions still hold when it is applied. */
@@ -133,10 +133,7 @@ export function createClusterStateEditor(
 const accessListSummaryOf = (store: Store, list: AccessOrNetworkList): AccessListSummary =>
   list === DENIED_NETWORKS_LIST ? deniedNetworksStatus(store) : accessListStatus(store, list)
 
-function proposalOutcomeToChangeResult(
-  outcome: 'committed' | 'refused' | 'unknown',
-  leaderHint: string,
-): AdminChangeResult {
+function toChangeResult(outcome: 'committed' | 'refused' | 'unknown', leaderHint: string): AdminChangeResult {
   if (outcome === 'committed') return { kind: 'done' }
   if (outcome === 'refused')
     return {

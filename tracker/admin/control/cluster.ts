@@ -24,7 +24,7 @@ import type { ClusterStateEditor } from './changes.ts'
 import { credentialHandlers } from './credential-handlers.ts'
 import { assertChangeSucceeded } from './errors.ts'
 import { type MembershipOperations, membershipHandlers } from './membership-handlers.ts'
-import { settingsChangedByRequest, toSettingsMessage } from './settings.ts'
+import { changedSettingsOf, toSettingsMessage } from './settings.ts'
 import { shardHandlers } from './shards.ts'
 import { type TopTalkersReport, toTopResponse } from './top.ts'
 
@@ -61,7 +61,7 @@ export type ControlledReplica = {
   isInStandby(): boolean
   /** Starts a stopped replica and returns immediately. */
   start(): void
-  readonly overridableConfig: Pick<OverridableConfig, 'listOverridableOptions' | 'saveOverridesOrGetError'>
+  readonly overridableConfig: Pick<OverridableConfig, 'listOverridableOptions' | 'saveOverrides'>
 }
 
 /** A control API request to stop the replica, or to start it again from standby. */
@@ -112,7 +112,7 @@ export const clusterServiceRoutes =
       getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.store.settings) }),
       async changeSettings(request) {
         const { stateEditor } = requireMember()
-        assertChangeSucceeded(await stateEditor.changeSettings(settingsChangedByRequest(request)))
+        assertChangeSucceeded(await stateEditor.changeSettings(changedSettingsOf(request)))
         return { settings: toSettingsMessage(stateEditor.store.settings) }
       },
       getAccess({ list }) {
@@ -154,7 +154,7 @@ export const clusterServiceRoutes =
         const { torrentCount, peerCount } = stateEditor.store
         return { torrents: BigInt(torrentCount), peers: BigInt(peerCount) }
       },
-      ...replicaStartStopHandlers(replica, requireMember),
+      ...lifecycleHandlers(replica, requireMember),
     })
   }
 
@@ -177,7 +177,7 @@ async function* backupMessages(
 }
 
 /** Returns the handlers that drain, stop, reconfigure and start this replica. */
-function replicaStartStopHandlers(
+function lifecycleHandlers(
   replica: ControlledReplica,
   requireMember: () => JoinedReplicaOperations,
 ): Partial<ServiceImpl<typeof Cluster>> {
@@ -212,7 +212,7 @@ function replicaStartStopHandlers(
           'options can be changed only while the replica is stopped; run skep ctl stop --standby first',
           Code.FailedPrecondition,
         )
-      const problem = replica.overridableConfig.saveOverridesOrGetError(changes)
+      const problem = replica.overridableConfig.saveOverrides(changes)
       if (problem !== '') throw new ConnectError(problem, Code.InvalidArgument)
       return { options: replica.overridableConfig.listOverridableOptions() }
     },

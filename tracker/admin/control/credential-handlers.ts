@@ -62,7 +62,7 @@ export function credentialHandlers(
     revokePasskey: ({ name }) => revoke('passkey', name),
     async rotatePasskeyKey() {
       assertChangeSucceeded(await cluster().rotatePasskeyKey())
-      return { generation: cluster().passkeySigningKeyGeneration }
+      return { generation: cluster().keyGeneration }
     },
     async listKeys(request) {
       const { found, nextPageToken } = readPage(cluster(), 'key', request)
@@ -119,11 +119,7 @@ async function getPasskeyWithText(credentials: CredentialManager, name: string, 
   )
 }
 
-const nameAndTimestampProtoFields = ({
-  name,
-  expirySeconds,
-  createdAtSeconds: createdSeconds,
-}: Credential) => ({
+const commonFields = ({ name, expirySeconds, createdAtSeconds: createdSeconds }: Credential) => ({
   name,
   expiresAt: BigInt(expirySeconds),
   createdAt: BigInt(createdSeconds),
@@ -133,7 +129,7 @@ const lastSeenProtoField = ({ seenSecondsAgo }: Credential) =>
   seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
 
 const toPasskeyProto = (passkey: Credential): MessageInitShape<typeof PasskeySchema> => ({
-  ...nameAndTimestampProtoFields(passkey),
+  ...commonFields(passkey),
   ...lastSeenProtoField(passkey),
   infoHash: new Uint8Array(passkey.infoHash ?? []),
   imported: passkey.isImported,
@@ -145,11 +141,11 @@ const toPasskeyProto = (passkey: Credential): MessageInitShape<typeof PasskeySch
 })
 
 const toClientKeyProto = (key: Credential): MessageInitShape<typeof KeySchema> => ({
-  ...nameAndTimestampProtoFields(key),
+  ...commonFields(key),
   ...lastSeenProtoField(key),
 })
 
 const toTokenProto = (token: Credential): MessageInitShape<typeof TokenSchema> => ({
-  ...nameAndTimestampProtoFields(token),
+  ...commonFields(token),
   role: PROTO_ROLE_BY_NAME[token.role ?? 'reader'],
 })

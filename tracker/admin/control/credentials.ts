@@ -178,7 +178,7 @@ export class CredentialManager {
   }
 
   /** Generation of the current passkey signing key. */
-  get passkeySigningKeyGeneration(): number {
+  get keyGeneration(): number {
     return readSigningKeys(this.editor.store).generation
   }
 }

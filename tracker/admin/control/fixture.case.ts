@@ -23,7 +23,7 @@ import { createShardOperations } from './shards.ts'
 export const ALWAYS_RUNNING_REPLICA_STUBS = {
   isInStandby: () => false,
   start: () => {},
-  overridableConfig: { listOverridableOptions: () => [], saveOverridesOrGetError: () => '' },
+  overridableConfig: { listOverridableOptions: () => [], saveOverrides: () => '' },
 }
 
 export const ROOT_TOKEN = 'made-from-the-network-key'

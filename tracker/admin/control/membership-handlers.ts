@@ -39,10 +39,9 @@ export function membershipHandlers(
     throw new ConnectError(message, retryable ? Code.Unavailable : Code.FailedPrecondition)
   }
   return {
-    promoteMembers: ({ members }) => submit({ kind: 'promote', target: requireNonEmptyMemberNames(members) }),
-    demoteMembers: ({ members }) => submit({ kind: 'demote', target: requireNonEmptyMemberNames(members) }),
-    removeMember: ({ member }) =>
-      submit({ kind: 'remove', target: requireNonEmptyMemberNames([member])[0]! }),
+    promoteMembers: ({ members }) => submit({ kind: 'promote', target: requireNames(members) }),
+    demoteMembers: ({ members }) => submit({ kind: 'demote', target: requireNames(members) }),
+    removeMember: ({ member }) => submit({ kind: 'remove', target: requireNames([member])[0]! }),
     transferLeadership: ({ member }) => submit({ kind: 'transfer', to: member }),
     async *events({ since, follow }, { signal }) {
       let seen = Number(since)
@@ -104,7 +103,7 @@ export function membershipHandlers(
   }
 }
 
-function requireNonEmptyMemberNames(members: readonly string[]): readonly string[] {
+function requireNames(members: readonly string[]): readonly string[] {
   if (members.length > 0 && members.every((member) => member !== '')) return members
   throw new ConnectError('a member name or ID is required', Code.InvalidArgument)
 }

@@ -85,7 +85,7 @@ class RestoreOperation {
           : 'its length is not a multiple of 4 bytes'
       if (problem !== null)
         return { kind: 'invalid', reason: `chunk ${number}: ${problem}; nothing was replaced` }
-      const outcome = await this.proposeOrDescribeFailure(
+      const outcome = await this.proposeWithRetry(
         restoreChunkEntry(this.restoreId, number, words),
         () => false,
       )
@@ -119,10 +119,7 @@ class RestoreOperation {
     const done = (): boolean =>
       store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET] === restoreId[0] &&
       store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET + 1] === restoreId[1]
-    const outcome = await this.proposeOrDescribeFailure(
-      replaceSwarmsEntry(restoreId, chunkCount, onlyEmpty),
-      done,
-    )
+    const outcome = await this.proposeWithRetry(replaceSwarmsEntry(restoreId, chunkCount, onlyEmpty), done)
     if (done()) return { kind: 'done' }
     if (outcome !== '')
       return {
@@ -141,7 +138,7 @@ class RestoreOperation {
    * Proposes an entry until it is committed or `done` returns true. Returns '' on success, or else the reason
    * for giving up.
    */
-  private async proposeOrDescribeFailure(entry: Uint8Array, done: () => boolean): Promise<string> {
+  private async proposeWithRetry(entry: Uint8Array, done: () => boolean): Promise<string> {
     for (const untilMs = monotonicMs() + PROPOSE_TIMEOUT_MS; ; ) {
       const outcome = await this.propose(entry)
       if (outcome === 'committed' || done()) return ''

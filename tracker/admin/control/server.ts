@@ -32,7 +32,7 @@ import {
   CALLER_CONTEXT_KEY,
   type CallerWithAddress,
   createAuditInterceptor,
-  createAuditingPermissionCheck,
+  createPermissionCheck,
 } from './audit.ts'
 
 /** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
@@ -123,7 +123,7 @@ type Connection = {
   readonly socket: Socket
   readonly address: string
   /** Valid tokens presented on this connection, by hash. Empty while it is unauthenticated. */
-  readonly presentedTokensByDigest: Map<string, VerifiedToken>
+  readonly presentedTokens: Map<string, VerifiedToken>
   /** True if the connection uses TLS. */
   usesTls: boolean
   activeRequestCount: number
@@ -149,36 +149,35 @@ export class ControlServer {
   private readonly allowedHostNames: readonly string[]
   private readonly tlsAcceptor: TlsAcceptor | null
   private readonly handleRpc: ReturnType<typeof connectNodeAdapter>
-  private readonly connectionsBySocketOrSession = new Map<object, Connection>()
+  private readonly connections = new Map<object, Connection>()
   /** The authenticated caller of each request. */
   private readonly callersByRequest = new WeakMap<object, CallerWithAddress>()
-  private readonly authenticatedConnections = new FairSlots<Connection>(
+  private readonly authenticated = new FairSlots<Connection>(
     MAX_AUTHENTICATED_CONNECTIONS,
     ({ socket }) => socket.destroy(),
     ({ activeRequestCount }) => activeRequestCount === 0,
   )
-  private readonly previouslyAuthenticatedNetworks = new KnownNetworks(MAX_AUTHENTICATED_CONNECTIONS)
-  private readonly unauthenticatedConnections = new HandshakeLimiter<Connection>(
+  private readonly knownNetworks = new KnownNetworks(MAX_AUTHENTICATED_CONNECTIONS)
+  private readonly unauthenticated = new HandshakeLimiter<Connection>(
     UNAUTHENTICATED_CONNECTION_LIMITS,
     ({ socket }, reason) => {
       this.counters[reason === 'timeout' ? 'unauthenticatedTimedOut' : 'unauthenticatedEvicted']++
       socket.destroy()
     },
-    (network) => this.previouslyAuthenticatedNetworks.has(network),
+    (network) => this.knownNetworks.has(network),
   )
   private readonly http1Server = createHttp1((request, response) =>
-    this.onRequest(this.connectionsBySocketOrSession.get(request.socket), request, response),
+    this.onRequest(this.connections.get(request.socket), request, response),
   )
   private readonly http2Server = createHttp2(
     { settings: { maxConcurrentStreams: 64 } },
-    (request, response) =>
-      this.onRequest(this.connectionsBySocketOrSession.get(request.stream.session!), request, response),
+    (request, response) => this.onRequest(this.connections.get(request.stream.session!), request, response),
   )
   private readonly stallDetector = new StallDetector(IDLE_SWEEP_INTERVAL_MS)
   private readonly tokenRecheckTimer = new PeriodicClientSweeper(TOKEN_RECHECK_INTERVAL_MS, () => {
     this.stallDetector.tick(monotonicMs())
     this.closeRevokedConnections()
-    return this.authenticatedConnections.size > 0
+    return this.authenticated.size > 0
   })
 
   constructor(options: ControlServerOptions) {
@@ -192,7 +191,7 @@ export class ControlServer {
       contextValues: (request) =>
         createContextValues().set(CALLER_CONTEXT_KEY, this.callersByRequest.get(request)!),
       // Check the caller's role before the request body is read.
-      requestGate: createAuditingPermissionCheck(options.onAuditRecord),
+      requestGate: createPermissionCheck(options.onAuditRecord),
       interceptors: [createAuditInterceptor(options.onAuditRecord)],
     })
   }
@@ -206,7 +205,7 @@ export class ControlServer {
     this.tokenRecheckTimer.stop()
     return new Promise((resolve) => {
       this.server.close(() => resolve())
-      for (const { socket } of this.connectionsBySocketOrSession.values()) socket.destroy()
+      for (const { socket } of this.connections.values()) socket.destroy()
     })
   }
 
@@ -217,19 +216,19 @@ export class ControlServer {
       socket,
       address,
       usesTls: false,
-      presentedTokensByDigest: new Map(),
+      presentedTokens: new Map(),
       activeRequestCount: 0,
       idleTimer: undefined,
     }
-    this.connectionsBySocketOrSession.set(socket, connection)
+    this.connections.set(socket, connection)
     socket.once('close', () => {
       clearTimeout(connection.idleTimer)
-      this.unauthenticatedConnections.remove(connection)
-      this.authenticatedConnections.release(connection)
-      this.connectionsBySocketOrSession.delete(socket)
+      this.unauthenticated.remove(connection)
+      this.authenticated.release(connection)
+      this.connections.delete(socket)
     })
     socket.on('error', () => socket.destroy())
-    this.unauthenticatedConnections.add(connection, address)
+    this.unauthenticated.add(connection, address)
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) return socket.destroy()
@@ -246,8 +245,8 @@ export class ControlServer {
 
   private onSecureConnection(connection: Connection, socket: Socket): void {
     connection.usesTls = true
-    this.connectionsBySocketOrSession.set(socket, connection)
-    socket.once('close', () => this.connectionsBySocketOrSession.delete(socket))
+    this.connections.set(socket, connection)
+    socket.once('close', () => this.connections.delete(socket))
     socket.on('error', () => socket.destroy())
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
@@ -263,8 +262,8 @@ export class ControlServer {
     const isHttp2 = first.subarray(0, 3).toString('latin1') === 'PRI'
     if (isHttp2)
       this.http2Server.once('session', (session) => {
-        this.connectionsBySocketOrSession.set(session, connection)
-        session.once('close', () => this.connectionsBySocketOrSession.delete(session))
+        this.connections.set(session, connection)
+        session.once('close', () => this.connections.delete(session))
       })
     const http = isHttp2 ? this.http2Server : this.http1Server
     socket.unshift(first)
@@ -278,9 +277,9 @@ export class ControlServer {
       return
     }
     const direct =
-      this.authenticateOrGetEarlyResponse(connection, request) ??
+      this.authenticateRequest(connection, request) ??
       this.errorIfExpired(request) ??
-      this.reserveBackupOrGetError(request, response)
+      this.reserveBackup(request, response)
     if (direct !== null) {
       if (direct.responseDelayMs === undefined) this.sendNonRpcResponse(connection, request, response, direct)
       else
@@ -301,7 +300,7 @@ export class ControlServer {
   }
 
   /** Authenticates a request. Returns an error or /health response, or null if the request may proceed. */
-  private authenticateOrGetEarlyResponse(connection: Connection, request: Request): NonRpcResponse | null {
+  private authenticateRequest(connection: Connection, request: Request): NonRpcResponse | null {
     if (
       this.options.tls?.mode === 'required' &&
       !connection.usesTls &&
@@ -351,7 +350,7 @@ export class ControlServer {
    * Lets only one backup run with an operator token. A replica runs at most two, so the other one is reserved
    * for administrators. Returns null if the request may proceed.
    */
-  private reserveBackupOrGetError(request: Request, response: Response): NonRpcResponse | null {
+  private reserveBackup(request: Request, response: Response): NonRpcResponse | null {
     const isBackup = request.url?.split('?')[0] === BACKUP_RPC_PATH
     if (!isBackup || this.callersByRequest.get(request)?.caller.role !== 'operator') return null
     if (this.isOperatorBackupRunning) {
@@ -389,11 +388,11 @@ export class ControlServer {
    * share left.
    */
   private tryMarkAuthenticated(connection: Connection, token: VerifiedToken): boolean {
-    this.previouslyAuthenticatedNetworks.add(connection.address)
-    if (!this.authenticatedConnections.tryAcquire(connection, slotOwnerOf(token.caller, connection.address)))
+    this.knownNetworks.add(connection.address)
+    if (!this.authenticated.tryAcquire(connection, slotOwnerOf(token.caller, connection.address)))
       return false
-    connection.presentedTokensByDigest.set(Buffer.from(token.tokenDigest).toString('base64'), token)
-    this.unauthenticatedConnections.remove(connection)
+    connection.presentedTokens.set(Buffer.from(token.tokenDigest).toString('base64'), token)
+    this.unauthenticated.remove(connection)
     this.tokenRecheckTimer.resumeNormalRate()
     return true
   }
@@ -436,7 +435,7 @@ export class ControlServer {
       'content-length': Buffer.byteLength(body),
       ...direct.headers,
     }
-    const closeAfterResponse = connection.presentedTokensByDigest.size === 0
+    const closeAfterResponse = connection.presentedTokens.size === 0
     if (request.httpVersionMajor === 1) {
       const http1 = response as ServerResponse
       http1.writeHead(status, closeAfterResponse ? { ...headers, connection: 'close' } : headers)
@@ -458,11 +457,7 @@ export class ControlServer {
    */
   private closeRevokedConnections(): void {
     const { tokens } = this.options
-    for (const {
-      presentedTokensByDigest: token,
-      socket,
-      activeRequestCount,
-    } of this.authenticatedConnections.holders())
+    for (const { presentedTokens: token, socket, activeRequestCount } of this.authenticated.holders())
       for (const [digest, each] of token)
         if (!tokens.isStillValid(each)) {
           token.delete(digest)

@@ -34,7 +34,7 @@ export const toSettingsMessage = ({ allowPrivate, ...settings }: Settings) =>
   }) satisfies MessageInitShape<typeof SettingsSchema>
 
 /** Returns the settings that a request changes. Throws `ConnectError` for an unknown enum value. */
-export function settingsChangedByRequest({
+export function changedSettingsOf({
   allowPrivateIps: allowPrivate,
   publish,
   passkeys,

@@ -147,4 +147,4 @@ export const networkKeyFingerprint = (networkKey: string): string =>
 export const deriveControlApiToken = (networkKey: string): string => tokenOf(networkKey, hkdfSync)
 
 /** Derives the read-only bearer token, which can list swarms and their peers. */
-export const deriveSwarmListingToken = (networkKey: string): string => listingTokenOf(networkKey, hkdfSync)
+export const deriveListingToken = (networkKey: string): string => listingTokenOf(networkKey, hkdfSync)

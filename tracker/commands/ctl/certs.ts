@@ -34,7 +34,7 @@ export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
 
 async function runCerts({ options, json, print, printResult }: CtlContext, ...args: string[]): Promise<void> {
   if (typeof options.out !== 'string') throw new UsageError('certs: --out FOLDER is required')
-  const requested = args.map(parseCertificateSubjectNames)
+  const requested = args.map(parseSubjectNames)
   const folder = options.out
   mkdirSync(folder, { recursive: true, mode: 0o700 })
   const ca = join(folder, 'ca.crt')
@@ -49,10 +49,10 @@ async function runCerts({ options, json, print, printResult }: CtlContext, ...ar
   const done = created ? 'Created a CA' : 'Used the existing CA'
   print(`${done} in ${folder} and issued certificates that are valid for ${CERTIFICATE_VALIDITY_DAYS} days:`)
   for (const { cert, key } of written) print(`  --tls-cert ${cert} --tls-key ${key}`)
-  print(formatCaTrustInstructions(ca))
+  print(trustInstructions(ca))
 }
 
-const formatCaTrustInstructions = (ca: string): string => `
+const trustInstructions = (ca: string): string => `
 To trust these certificates, install ${ca}:
   skep ctl     --ca ${ca}
   curl         --cacert ${ca}
@@ -65,7 +65,7 @@ To trust these certificates, install ${ca}:
 Keep ca.key secret: anyone who has it can impersonate any site to these devices.`
 
 /** Parses the comma-separated names of one certificate. */
-function parseCertificateSubjectNames(arg: string): readonly string[] {
+function parseSubjectNames(arg: string): readonly string[] {
   const names = arg.split(',').filter((name) => name !== '')
   for (const name of names.length === 0 ? [''] : names)
     if (isIP(name) === 0 && !DNS_NAME_PATTERN.test(name))

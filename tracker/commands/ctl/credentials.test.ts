@@ -6,11 +6,11 @@ import { Role } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
 import { ctlCommand } from './main.ts'
 
-const replicaStatus = { udpPort: 6969, httpPort: 8168 }
+const servingState = { udpPort: 6969, httpPort: 8168 }
 
 /** Returns a function that runs a command line and captures its stdout, stderr and exit code. */
 async function createCtlRunner(t: TestContext) {
-  const { port } = await startControlApiFixture(t, { status: replicaStatus })
+  const { port } = await startControlApiFixture(t, { status: servingState })
   return async (line: string, token = ROOT_TOKEN) => {
     const result = { out: '', err: '', code: 0 }
     result.code = await ctlCommand([...line.split(' '), `--control-port=${port}`], {

@@ -69,7 +69,7 @@ async function runPasskeys(context: CtlContext, action = 'list', name?: string):
   if (action === 'import') return await importPasskeys(context, name!)
   if (action === 'list') await listPasskeys(context)
   else if (action === 'feed') await printTransferFeed(context)
-  else if (action === 'rotate') await rotatePasskeySigningKey(context)
+  else if (action === 'rotate') await rotateSigningKey(context)
   else if (action === 'revoke') await revokePasskey(context, name!)
   else return await printPasskeyUrls(context, name!, action === 'add')
 }
@@ -156,7 +156,7 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
   // A standalone replica has no advertised address, so fall back to loopback.
   const urls = (known.length > 0 ? known : announceTiersOf([{ ...ports, host: '127.0.0.1' }])).flat()
   const tiers = ['http', 'udp'].flatMap((protocol) =>
-    urls.filter((url) => url.startsWith(protocol)).map((url) => [addPasskeyToAnnounceUrl(url, text)]),
+    urls.filter((url) => url.startsWith(protocol)).map((url) => [withPasskey(url, text)]),
   )
   printResult(
     { ...passkeyJson(passkey!), passkey: text, announce: tiers[0]![0], 'announce-list': tiers },
@@ -176,7 +176,7 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
  * Adds a passkey to an announce URL: `/t/PASSKEY/announce` for HTTP, and `?t=PASSKEY` as URL data for UDP
  * (BEP 41).
  */
-const addPasskeyToAnnounceUrl = (url: string, passkey: string): string =>
+const withPasskey = (url: string, passkey: string): string =>
   url.startsWith('udp') ? `${url}?t=${passkey}` : url.replace(/\/announce$/, `/t/${passkey}/announce`)
 
 async function fetchPasskey({ client }: CtlContext, name: string) {
@@ -205,7 +205,7 @@ async function revokePasskey({ client, printResult }: CtlContext, name: string):
   )
 }
 
-async function rotatePasskeySigningKey({ client, printToStderr, printResult }: CtlContext): Promise<void> {
+async function rotateSigningKey({ client, printToStderr, printResult }: CtlContext): Promise<void> {
   const { generation } = await client.rotatePasskeyKey({})
   printResult({ generation }, `passkeys are now signed with key generation ${generation}`)
   printToStderr(

@@ -30,7 +30,7 @@ import {
   newRestoredClusterIdentity,
   rehashTable,
 } from '../../swarm/machine/backup-conversion.ts'
-import { computeRestoreDifference, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
+import { type RestoreDifference, restoreDifference } from '../../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { backupChunksOf, type ClusterClient } from './common/client.ts'
@@ -111,11 +111,11 @@ async function restoreIntoRunningCluster(
       loadTableFromChunks(snapshotChunksInBackup(backupChunksOf(target.client.saveSnapshot({})))),
     ),
   )
-  const difference = computeRestoreDifference(current, next, MAX_TORRENTS_IN_PREVIEW)
+  const difference = restoreDifference(current, next, MAX_TORRENTS_IN_PREVIEW)
   const isEmpty = targets.every((target) => (target.status.table?.torrents ?? 0n) === 0n)
   const dry = options.dryRun === true || (id === undefined && !isEmpty)
   if (dry && json) printResult({ file, clusterId, replaced: false, ...difference })
-  else if (!json) print(describeRestoreDifference(difference))
+  else if (!json) print(describeDifference(difference))
   if (options.dryRun === true) return
   if (dry)
     throw new ExitError(
@@ -169,7 +169,7 @@ async function* restoreRequestsOf(store: Store, replaceClusterId: string) {
   yield { replaceClusterId, chunkCount }
 }
 
-function describeRestoreDifference({ removed, added, kept, torrents, examples }: RestoreDifference): string {
+function describeDifference({ removed, added, kept, torrents, examples }: RestoreDifference): string {
   const lines = [
     `restoring this file removes ${formatCount(removed, 'peer')} until they announce again, keeps ${kept} and adds ${added}`,
     ...examples.map(({ infoHash, peers, addresses }) => {

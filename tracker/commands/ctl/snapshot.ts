@@ -79,9 +79,7 @@ async function runSnapshot(
   if (action === 'merge') return await mergeBackupFiles(context, file, parts)
   if (parts.length > 0) throw new UsageError(`snapshot ${action} takes one file`)
   if (action === 'save') return await saveBackup(context, file, backupOfRunningCluster(context))
-  return action === 'check'
-    ? await verifyAndDescribeBackupFile(context, file)
-    : await runRestore(context, file)
+  return action === 'check' ? await checkBackup(context, file) : await runRestore(context, file)
 }
 
 async function takeSnapshot({ client, printResult }: CtlContext): Promise<void> {
@@ -155,7 +153,7 @@ function describeBackup(
   return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}, ${hasCredentials ? 'with' : 'without'} credentials`
 }
 
-async function verifyAndDescribeBackupFile({ printResult }: CtlContext, file: string): Promise<void> {
+async function checkBackup({ printResult }: CtlContext, file: string): Promise<void> {
   const header = await readBackupHeader(file)
   printResult({ file, ...header }, `${file}: ${describeBackup(header, statSync(file).size)}`)
 }

@@ -9,7 +9,7 @@ import { formatColumns } from '@skep/cli/terminal/table.ts'
 import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ROLES_ASCENDING, type Role } from '../../admin/auth/roles.ts'
 import { PROTO_ROLE_BY_NAME } from '../../admin/control/credential-handlers.ts'
-import { deriveControlApiToken, deriveSwarmListingToken } from '../../admin/keys/network-key.ts'
+import { deriveControlApiToken, deriveListingToken } from '../../admin/keys/network-key.ts'
 import { credentialsOf } from './common/connection.ts'
 import {
   EXPIRES_OPTION,
@@ -22,7 +22,7 @@ import { suggestClosestName } from './common/suggestions.ts'
 
 /** Tokens that are derived from the network key. */
 const TOKEN_DERIVERS_BY_ACTION: { readonly [what: string]: (networkKey: string) => string } = {
-  read: deriveSwarmListingToken,
+  read: deriveListingToken,
   control: deriveControlApiToken,
 }
 const TOKEN_SUBCOMMAND_ACTIONS = [...Object.keys(TOKEN_DERIVERS_BY_ACTION), 'list', 'add', 'revoke']

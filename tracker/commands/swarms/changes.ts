@@ -12,7 +12,7 @@ import type { SwarmWatchEvent } from './watch.ts'
  * `removed`: a swarm was removed. `swarm`: a swarm was added or changed. `peers`: a swarm's current peers, up
  * to the tracker's limit.
  */
-export function watchResponseToJsonChanges({
+export function toJsonChanges({
   reset,
   swarms,
   gone,
@@ -31,12 +31,10 @@ export function watchResponseToJsonChanges({
   ]
 }
 
-export async function printChangesAsJsonLines(events: AsyncIterable<SwarmWatchEvent>): Promise<void> {
+export async function printChanges(events: AsyncIterable<SwarmWatchEvent>): Promise<void> {
   for await (const event of events) {
     if (event.kind === 'disconnected') printErrorLines(`${event.reason}; retrying`)
-    else
-      for (const change of watchResponseToJsonChanges(event.message))
-        await writeToStdout(`${JSON.stringify(change)}\n`)
+    else for (const change of toJsonChanges(event.message)) await writeToStdout(`${JSON.stringify(change)}\n`)
   }
 }
 

@@ -6,7 +6,7 @@ import { type Command, ExitError, integerArgumentParser, newCommand } from '@ske
 import { parseChoice } from '@skep/cli/options/arguments.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { createInvocation, runSubcommands, type Subcommand } from '@skep/cli/subcommand.ts'
-import { deriveSwarmListingToken } from '../../admin/keys/network-key.ts'
+import { deriveListingToken } from '../../admin/keys/network-key.ts'
 import { CallError } from '../ctl/common/connection.ts'
 import { FailoverClient, type SwarmsContext } from './api-client.ts'
 import { addConnectionFlags, trackerConnectionOf } from './connection-options.ts'
@@ -65,7 +65,7 @@ export const swarmsCommand = (args: string[]): Promise<number> =>
 async function runSubcommand(subcommand: Subcommand<SwarmsContext>, command: Command, args: string[]) {
   const options = command.opts()
   const connection = trackerConnectionOf(command)
-  const service = new FailoverClient(connection, await connection.loadTokens(deriveSwarmListingToken))
+  const service = new FailoverClient(connection, await connection.loadTokens(deriveListingToken))
   // Only `--watch` catches process signals, so that it can exit cleanly.
   const signal = options.watch ? catchSignals().startupSignal : new AbortController().signal
   try {

@@ -41,7 +41,7 @@ export const buildPublishRequest = (
 type PublishRequestFields = ReturnType<typeof buildPublishRequest>
 
 /** True if the registered metadata matches the request. */
-export const matchesRegisteredMetadata = (request: PublishRequestFields, registered: Publication): boolean =>
+export const matchesPublication = (request: PublishRequestFields, registered: Publication): boolean =>
   registered.name === request.name &&
   registered.sizeBytes === request.sizeBytes &&
   registered.pieceLengthBytes === request.pieceLengthBytes &&
@@ -70,7 +70,7 @@ export function formatPublishResult(
   const registered = publication!
   const { seeders, leechers, completed, externalAddress } = counts
   const file = `${sanitizeForTerminal(request.name)}, ${formatTorrentMetadata(request)}`
-  const summary = matchesRegisteredMetadata(request, registered)
+  const summary = matchesPublication(request, registered)
     ? [
         `${known ? 'Already published' : 'Published'}: ${sanitizeForTerminal(registered.name)}`,
         `  ${formatTorrentMetadata(registered)}`,

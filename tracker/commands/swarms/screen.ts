@@ -3,7 +3,7 @@
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import type { SwarmsContext } from './api-client.ts'
-import { printChangesAsJsonLines } from './changes.ts'
+import { printChanges } from './changes.ts'
 import { WatchedSwarms } from './swarm-state.ts'
 import type { SwarmWatchEvent } from './watch.ts'
 
@@ -17,7 +17,7 @@ export async function showLiveSwarms(
 
   lines: (state: WatchedSwarms, columns: number, rows: number) => readonly string[],
 ): Promise<void> {
-  if (json || !process.stdout.isTTY) return await printChangesAsJsonLines(events)
+  if (json || !process.stdout.isTTY) return await printChanges(events)
   const state = new WatchedSwarms()
   let connectionError = ''
   const screen = new LiveScreen(process.stdout, (columns, rows) => [
@@ -34,7 +34,7 @@ export async function showLiveSwarms(
   try {
     for await (const event of events) {
       connectionError = event.kind === 'disconnected' ? event.reason : ''
-      if (event.kind === 'disconnected' || state.applyAndCheckUpdateComplete(event.message)) screen.draw()
+      if (event.kind === 'disconnected' || state.apply(event.message)) screen.draw()
     }
   } finally {
     screen.close()

@@ -35,7 +35,7 @@ export async function showSwarm(context: SwarmsContext, entry: string): Promise<
   const state = new WatchedSwarms()
   for await (const event of events) {
     if (event.kind === 'disconnected') throw new ExitError(event.reason)
-    if (state.applyAndCheckUpdateComplete(event.message)) break
+    if (state.apply(event.message)) break
   }
   const swarm = state.swarmsByInfoHash.get(digits)
   if (swarm === undefined) throw new ExitError(`there is no swarm ${digits}`)

@@ -13,13 +13,7 @@ export class WatchedSwarms {
   readonly peersByInfoHash = new Map<string, SwarmPeers>()
 
   /** Applies a WatchSwarms message. Returns false if the update continues in the next message. */
-  applyAndCheckUpdateComplete({
-    reset,
-    more,
-    swarms,
-    gone,
-    peers,
-  }: Omit<WatchSwarmsResponse, '$typeName'>): boolean {
+  apply({ reset, more, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): boolean {
     if (reset) this.clear()
     // Apply removals first, because the same message may add a removed swarm again.
     for (const infoHash of gone) {

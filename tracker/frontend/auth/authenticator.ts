@@ -54,7 +54,7 @@ export class Authenticator {
    * Cache of the expected MAC of each passkey by table slot, which grows as needed. The first entry holds
    * random MACs, so that checking an unknown passkey takes as long as checking a known one.
    */
-  private expectedPasskeyMacCache = randomFillSync(new Int32Array(MAC_CACHE_ENTRY_WORDS))
+  private macCache = randomFillSync(new Int32Array(MAC_CACHE_ENTRY_WORDS))
   private readonly passkeyHash = new Int32Array(PASSKEY_HASH_WORDS)
   private readonly unixTimeMs: () => number
   private cachedUnixSeconds = 0
@@ -121,12 +121,12 @@ export class Authenticator {
     const found =
       lookup.loadByNumber(credentialNumber) && lookup.kind === PASSKEY_RECORD && !lookup.isImported
     const k = found ? this.macCacheOffsetOf(credentialNumber) : 0
-    const { expectedPasskeyMacCache } = this
+    const { macCache } = this
     let now = 0
     let before = 0
     for (let i = 0; i < 4; i++) {
-      now |= expectedPasskeyMacCache[k + 2 + i]! ^ mac[i]!
-      before |= expectedPasskeyMacCache[k + 6 + i]! ^ mac[i]!
+      now |= macCache[k + 2 + i]! ^ mac[i]!
+      before |= macCache[k + 6 + i]! ^ mac[i]!
     }
     return (now === 0 || before === 0) && found
   }
@@ -151,17 +151,17 @@ export class Authenticator {
   }
 
   /**
-   * Returns the offset in `expectedPasskeyMacCache` of the passkey that was just looked up, and refreshes the
+   * Returns the offset in `macCache` of the passkey that was just looked up, and refreshes the
    * entry if it is stale.
    */
   private macCacheOffsetOf(passkeyNumber: number): number {
     const k = (this.credentialLookup.slot + 1) * MAC_CACHE_ENTRY_WORDS
-    if (k >= this.expectedPasskeyMacCache.length) {
+    if (k >= this.macCache.length) {
       const larger = new Int32Array(2 * k)
-      larger.set(this.expectedPasskeyMacCache)
-      this.expectedPasskeyMacCache = larger
+      larger.set(this.macCache)
+      this.macCache = larger
     }
-    const cache = this.expectedPasskeyMacCache
+    const cache = this.macCache
     const generation = this.store.controlWords[CTRL_SIGNING_KEY_GENERATION_OFFSET]
     if (cache[k] !== generation || cache[k + 1] !== (passkeyNumber | 0))
       this.computeAndCacheMacs(k, passkeyNumber)
@@ -169,7 +169,7 @@ export class Authenticator {
   }
 
   private computeAndCacheMacs(k: number, passkeyNumber: number): void {
-    const { expectedPasskeyMacCache, credentialLookup } = this
+    const { macCache, credentialLookup } = this
     const { generation, signingKey, previousSigningKey } = readSigningKeys(this.store)
     const { expirySeconds } = credentialLookup
     const infoHash = credentialLookup.isValidForAllTorrents
@@ -177,7 +177,7 @@ export class Authenticator {
       : new Uint8Array(credentialLookup.infoHash.slice().buffer)
     for (const [i, key] of [signingKey, previousSigningKey].entries()) {
       const code = k + 2 + i * 4
-      if (key === null) randomFillSync(expectedPasskeyMacCache, code, 4)
+      if (key === null) randomFillSync(macCache, code, 4)
       else {
         const mac = passkeyMac({
           signingKey: key,
@@ -186,11 +186,11 @@ export class Authenticator {
           expirySeconds,
           infoHash,
         })
-        expectedPasskeyMacCache.set(new Int32Array(Uint8Array.from(mac).buffer), code)
+        macCache.set(new Int32Array(Uint8Array.from(mac).buffer), code)
       }
     }
-    expectedPasskeyMacCache[k] = generation
-    expectedPasskeyMacCache[k + 1] = passkeyNumber
+    macCache[k] = generation
+    macCache[k + 1] = passkeyNumber
   }
 
   /**
@@ -212,7 +212,7 @@ export class Authenticator {
    * Called after the announce at words[at..] (change.ts) was committed. Returns a rejection code if a passkey
    * rule kept its peer out of the swarm, and AUTH_ACCEPTED otherwise.
    */
-  authResultAfterAnnounceCommit(words: Int32Array, at: number, isPeerInSwarm: boolean): number {
+  resultAfterCommit(words: Int32Array, at: number, isPeerInSwarm: boolean): number {
     const word0 = words[at]!
     if (isPeerInSwarm || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return AUTH_ACCEPTED
     if ((word0 & HAS_PASSKEY_FLAG) === 0)

@@ -104,7 +104,7 @@ test('parses signatures and the signed data from UDP URL data and HTTP queries',
   )
   assert.deepEqual(
     Buffer.from(udp.mac.buffer),
-    Buffer.from(hmac(CLIENT_KEY.secret, udp.bytesCoveredBySignature)).subarray(0, 16),
+    Buffer.from(hmac(CLIENT_KEY.secret, udp.signedBytes)).subarray(0, 16),
   )
   const signing = { hmac, atSeconds: 1_800_000_000, nonce: 'abcdefghij_-mnop' }
   const query = signedTarget(CLIENT_KEY, '/announce?port=1', signing).slice('/announce?'.length)
@@ -116,7 +116,7 @@ test('parses signatures and the signed data from UDP URL data and HTTP queries',
   )
   assert.deepEqual(
     Buffer.from(http.mac.buffer),
-    Buffer.from(hmac(CLIENT_KEY.secret, http.bytesCoveredBySignature)).subarray(0, 16),
+    Buffer.from(hmac(CLIENT_KEY.secret, http.signedBytes)).subarray(0, 16),
   )
   // The last malformed query replaces `p` (U+0070) with U+0170, which has the same low byte.
   const others = [

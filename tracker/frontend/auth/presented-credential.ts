@@ -43,7 +43,7 @@ export class PresentedCredential {
   /** The 16-byte MAC of the passkey or signature, viewed as four 32-bit words. */
   readonly mac = new Int32Array(MAC_LENGTH_BYTES / 4)
   /** The bytes that a signature covers. */
-  bytesCoveredBySignature: Uint8Array = new Uint8Array(0)
+  signedBytes: Uint8Array = new Uint8Array(0)
   /**
    * Unix time at which the request was signed. It is 0 for UDP, whose signatures have no timestamp.
    */
@@ -130,8 +130,7 @@ export class PresentedCredential {
   }
 
   private coverWithSignature(bytes: Uint8Array, from: number, length: number): void {
-    if (this.kind === CREDENTIAL_KIND_SIGNATURE)
-      this.bytesCoveredBySignature = bytes.subarray(from, from + length)
+    if (this.kind === CREDENTIAL_KIND_SIGNATURE) this.signedBytes = bytes.subarray(from, from + length)
   }
 
   /**
@@ -176,10 +175,7 @@ export class PresentedCredential {
     const [tail, number, at, nonce, mac] = SIGNED_QUERY_SUFFIX_PATTERN.exec(query) ?? []
     if (tail === undefined || !VISIBLE_ASCII.test(query) || !this.tryDecodeMac(mac!)) return
     this.markAsSignedRequest(Number(number), Number(at), nonce!)
-    this.bytesCoveredBySignature = Buffer.from(
-      `${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`,
-      'latin1',
-    )
+    this.signedBytes = Buffer.from(`${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`, 'latin1')
   }
 
   /** Parses a signed RPC from its raw header values and raw body. */
@@ -193,7 +189,7 @@ export class PresentedCredential {
     )
       return
     this.markAsSignedRequest(Number(credentialNumber), Number(timestampText), nonce)
-    this.bytesCoveredBySignature = signedCallData(path, Number(timestampText), nonce, body)
+    this.signedBytes = signedCallData(path, Number(timestampText), nonce, body)
   }
 
   private tryDecodeMac(text: string): boolean {

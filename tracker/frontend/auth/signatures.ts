@@ -34,8 +34,8 @@ const MAX_REMEMBERED_NONCES = 262_144
 export class SignatureVerifier {
   private readonly store: Store
   private readonly credentialLookup: CredentialLookup
-  private secretsByClientKeyNumber = new Map<number, Buffer>()
-  private cachedCredentialsRevision = -1
+  private secrets = new Map<number, Buffer>()
+  private cachedRevision = -1
   /** Maps each nonce to the Unix time after which it can be dropped, in order of arrival. */
   private readonly expirySecondsByNonce = new Map<string, number>()
   /** Number of remembered nonces for each client key, by the key's record number. */
@@ -51,7 +51,7 @@ export class SignatureVerifier {
 
   /** Verifies a signature. Returns AUTH_ACCEPTED or a rejection code (rejections.ts). */
   verify(
-    { kind, credentialNumber, mac, bytesCoveredBySignature, signedAtUnixSeconds, nonce }: PresentedCredential,
+    { kind, credentialNumber, mac, signedBytes, signedAtUnixSeconds, nonce }: PresentedCredential,
     nowSeconds: number,
   ): number {
     const { credentialLookup } = this
@@ -64,34 +64,25 @@ export class SignatureVerifier {
       return BAD_SIGNATURE
     const secret = this.clientKeySecretOf(credentialNumber)
     if (secret === null) return BAD_SIGNATURE
-    const code = createHmac('sha256', secret)
-      .update(bytesCoveredBySignature)
-      .digest()
-      .subarray(0, MAC_LENGTH_BYTES)
+    const code = createHmac('sha256', secret).update(signedBytes).digest().subarray(0, MAC_LENGTH_BYTES)
     if (!timingSafeEqual(code, new Uint8Array(mac.buffer))) return BAD_SIGNATURE
-    return nonce === ''
-      ? AUTH_ACCEPTED
-      : this.rememberNonceOrRejectReplay(credentialNumber, nonce, nowSeconds)
+    return nonce === '' ? AUTH_ACCEPTED : this.checkNonce(credentialNumber, nonce, nowSeconds)
   }
 
   private clientKeySecretOf(clientKeyNumber: number): Buffer | null {
     const revision = credentialsRevision(this.store)
-    if (
-      revision !== this.cachedCredentialsRevision ||
-      this.secretsByClientKeyNumber.size >= MAX_CACHED_SECRETS
-    )
-      this.secretsByClientKeyNumber = new Map()
-    this.cachedCredentialsRevision = revision
-    const cached = this.secretsByClientKeyNumber.get(clientKeyNumber)
+    if (revision !== this.cachedRevision || this.secrets.size >= MAX_CACHED_SECRETS) this.secrets = new Map()
+    this.cachedRevision = revision
+    const cached = this.secrets.get(clientKeyNumber)
     if (cached !== undefined) return cached
     const { clientKeySecret: secret } = readSigningKeys(this.store)
     if (secret === null) return null
     const derived = deriveClientKeySecret(secret, clientKeyNumber)
-    this.secretsByClientKeyNumber.set(clientKeyNumber, derived)
+    this.secrets.set(clientKeyNumber, derived)
     return derived
   }
 
-  private rememberNonceOrRejectReplay(clientKeyNumber: number, nonce: string, nowSeconds: number): number {
+  private checkNonce(clientKeyNumber: number, nonce: string, nowSeconds: number): number {
     const { expirySecondsByNonce, maxRememberedNonces } = this
     for (const [old, untilSeconds] of expirySecondsByNonce) {
       if (untilSeconds >= nowSeconds) break

@@ -257,10 +257,10 @@ const webSocketTransport =
     const replica = new LocalReplica()
     const { port1, port2 } = new MessageChannel()
     port2.postMessage({ kind: 'self', id: MEMBER_ID, incarnation: 1 })
-    const { sharedStateBuffer: replicaStatus, changeRingBuffers } = replica
+    const { sharedStateBuffer: servingState, changeRingBuffers } = replica
     const parts = {
       store: replica.storeBuffers,
-      replicaStatus,
+      servingState,
       changeRingBuffers,
       replicaRelayPort: port1,
       requestTimeoutMs: 3000,
@@ -272,7 +272,7 @@ const webSocketTransport =
       webSockets: web.upgrade,
       changeRingBuffers: allocateFrontEndRings(64, 64),
     }
-    const { port } = await setUp(t, { ...http, store: replica.storeBuffers, replicaStatus })
+    const { port } = await setUp(t, { ...http, store: replica.storeBuffers, servingState })
     t.after(async () => {
       await web.stop()
       await replica.stop()

@@ -41,7 +41,7 @@ export async function setUp(
     hosts: ['127.0.0.1'],
     port: 0,
     store: replica.storeBuffers,
-    replicaStatus: replica.sharedStateBuffer,
+    servingState: replica.sharedStateBuffer,
     changeRingBuffers: replica.changeRingBuffers,
     requestTimeoutMs: 30_000,
     maxAwaitingLeader: 100,

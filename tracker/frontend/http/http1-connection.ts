@@ -80,9 +80,9 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
   /** Time at which the oldest complete request in `unprocessedInput` arrived. */
   private inputArrivedAtMs = 0
   /** Time at which the incomplete request started to arrive, or 0 if there is none. */
-  private partialRequestStartedAtMs = 0
+  private requestStartMs = 0
   private bufferedBytes = 0
-  private bytesDiscardedWhileClosing = 0
+  private discardedBytes = 0
   /** The request that node:http is currently handling (the slow path), if any. */
   private slowPathExchange: Http1Exchange | null = null
   /** True while a streaming response is being sent. */
@@ -112,8 +112,8 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
 
   private readonly onData = (chunk: Buffer): void => {
     if (this.closing) {
-      this.bytesDiscardedWhileClosing += chunk.length
-      if (this.bytesDiscardedWhileClosing > MAX_DISCARDED_BYTES_ON_CLOSE) this.socket.destroy()
+      this.discardedBytes += chunk.length
+      if (this.discardedBytes > MAX_DISCARDED_BYTES_ON_CLOSE) this.socket.destroy()
       return
     }
     const text = chunk.toString('latin1', 0, chunk.length)
@@ -217,11 +217,11 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
       units -= cost
       workBudget.chargeWorkUnits(quota, cost)
       out += response
-      this.partialRequestStartedAtMs = 0
+      this.requestStartMs = 0
       if (this.responsePending) break
       this.hasSentAnyResponse = true
       if (this.closeAfterResponse) {
-        this.sendLastResponseAndClose(out)
+        this.respondAndClose(out)
         return
       }
       if (out.length < FLUSH_THRESHOLD_BYTES) continue
@@ -319,7 +319,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     pending: HttpResponse | Promise<HttpResponse>,
   ): Promise<void> {
     this.responsePending = true
-    this.partialRequestStartedAtMs = 0
+    this.requestStartMs = 0
     const response = await pending
     this.isStreamingResponse = !(response.body instanceof Uint8Array)
     if (this.isStreamingResponse && this.clientHalfClosed) this.socket.destroy()
@@ -354,7 +354,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     this.hasSentAnyResponse = true
     this.lastActiveMs = monotonicMs()
     if (this.closeAfterResponse) {
-      this.sendLastResponseAndClose(response)
+      this.respondAndClose(response)
       return
     }
     if (response !== '') this.write(response)
@@ -390,7 +390,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
       return
     }
     const idle = this.unprocessedInput === '' && this.slowPathExchange === null
-    this.partialRequestStartedAtMs = idle ? 0 : this.partialRequestStartedAtMs || this.lastActiveMs
+    this.requestStartMs = idle ? 0 : this.requestStartMs || this.lastActiveMs
     if (this.readingPaused) {
       this.readingPaused = false
       this.socket.resume()
@@ -404,7 +404,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
   private sendErrorAndClose(status: number): void {
     this.owner.httpCounters.badRequests++
     this.slowPathExchange?.abort()
-    this.sendLastResponseAndClose(httpResponse(status, `${ERROR_MESSAGES[status]}\n`, true))
+    this.respondAndClose(httpResponse(status, `${ERROR_MESSAGES[status]}\n`, true))
   }
 
   private pauseReading(): void {
@@ -430,7 +430,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
   /**
    * Sends the last response. Further input is read and discarded, so that the response reaches the client.
    */
-  private sendLastResponseAndClose(out: string): void {
+  private respondAndClose(out: string): void {
     this.closing = true
     this.hasSentAnyResponse = true
     this.socket.end(out, 'latin1')
@@ -466,8 +466,8 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     const unread = this.backpressured || socket.writableLength > 0
     if ((this.responsePending || this.waitingForTimeSlice) && !this.backpressured) return
     if (
-      this.partialRequestStartedAtMs !== 0 &&
-      nowMs - this.partialRequestStartedAtMs > REQUEST_ARRIVAL_TIMEOUT_MS &&
+      this.requestStartMs !== 0 &&
+      nowMs - this.requestStartMs > REQUEST_ARRIVAL_TIMEOUT_MS &&
       !unread &&
       !this.closing
     ) {

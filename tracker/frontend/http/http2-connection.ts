@@ -62,7 +62,7 @@ export class Http2Connection {
   private readonly owner: ConnectionOwner
   private readonly openExchanges = new Set<Http2Exchange>()
   /** Fully received requests that wait for work budget in a later event loop iteration, oldest first. */
-  private exchangesAwaitingTimeSlice: Http2Exchange[] = []
+  private deferredExchanges: Http2Exchange[] = []
   private waitingForTimeSlice = false
   private hasSentAnyResponse = false
   private lastActiveMs: number
@@ -143,7 +143,7 @@ export class Http2Connection {
   private onRequestComplete(exchange: Http2Exchange): void {
     if (exchange.isRequestComplete) return
     exchange.isRequestComplete = true
-    this.exchangesAwaitingTimeSlice.push(exchange)
+    this.deferredExchanges.push(exchange)
     if (!this.waitingForTimeSlice) this.runTimeSlice()
   }
 
@@ -151,13 +151,13 @@ export class Http2Connection {
   runTimeSlice(): void {
     this.waitingForTimeSlice = false
     const { owner, quota } = this
-    while (this.exchangesAwaitingTimeSlice.length > 0) {
+    while (this.deferredExchanges.length > 0) {
       if (!owner.workBudget.hasBudgetLeftFor(quota)) {
         this.waitingForTimeSlice = true
         owner.deferToNextIteration(this)
         break
       }
-      const exchange = this.exchangesAwaitingTimeSlice.shift()!
+      const exchange = this.deferredExchanges.shift()!
       if (this.openExchanges.has(exchange)) this.serve(exchange)
     }
     owner.scheduleIterationEnd()

@@ -69,7 +69,7 @@ export type HttpOptions = PageDataSources & {
   /** TCP port. 0 picks a free port, the same on all hosts. */
   readonly port: number
   readonly store: StoreBuffers
-  readonly replicaStatus: SharedArrayBuffer
+  readonly servingState: SharedArrayBuffer
   readonly changeRingBuffers: FrontEndRingBuffers
   /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
   readonly requestTimeoutMs: number
@@ -153,7 +153,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly listenerFailure: Promise<Error>
   readonly httpCounters = createHttpCounters()
   private readonly options: HttpOptions
-  private readonly replicaStatus: SharedReplicaState
+  private readonly servingState: SharedReplicaState
   readonly router: Router
   private readonly listeners: Listeners
   private readonly addressQuotas: AddressQuotas
@@ -164,7 +164,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   /** Connections that used up their work budget and resume in the next event loop iteration, oldest first. */
   private deferredTasks: Schedulable[] = []
   private bufferedBytes = 0
-  private connectionsBeingRejected = 0
+  private rejectingCount = 0
   private reportListenerFailure!: (error: Error) => void
   private timeoutCheckTimer: PeriodicClientSweeper | undefined
   private lastConnectionCheckMs = 0
@@ -174,7 +174,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
 
   constructor(options: HttpOptions) {
     this.options = options
-    this.replicaStatus = new SharedReplicaState(options.replicaStatus)
+    this.servingState = new SharedReplicaState(options.servingState)
     this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.trustedProxyNetworks = new TrustedNetworks(options.trustedProxies)
     this.addressQuotas = new AddressQuotas(options.maxConnections)
@@ -188,7 +188,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       ...options,
       store,
       deniedNetworks: this.deniedNetworks,
-      replicaStatus: this.replicaStatus,
+      servingState: this.servingState,
       httpCounters: this.httpCounters,
       stallDetector: this.stallDetector,
       randomSeed: (Math.random() * 2 ** 31) | 1,
@@ -257,7 +257,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.httpCounters.connections++
     this.timeoutCheckTimer?.resumeNormalRate()
     if (trusted) this.readProxyHeader(socket, client)
-    else this.acceptOrRejectConnection(socket, client, false)
+    else this.admitConnection(socket, client, false)
   }
 
   /**
@@ -267,7 +267,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private readProxyHeader(socket: Socket, client: ClientAddress): void {
     const quota = this.addressQuotas.get(client, true)
     this.addressQuotas.countOpenedConnection(quota, client)
-    const waiting = this.trackConnectionDuringHandshake(socket, client, quota)
+    const waiting = this.trackHandshake(socket, client, quota)
     socket.on('error', () => socket.destroy())
     readProxyPreamble(socket, (preamble) => {
       this.onClosed(waiting)
@@ -277,16 +277,12 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
         return
       }
       if (preamble.bytesAfterHeader.length > 0) socket.unshift(preamble.bytesAfterHeader)
-      this.acceptOrRejectConnection(socket, preamble.client ?? client, preamble.client === null)
+      this.admitConnection(socket, preamble.client ?? client, preamble.client === null)
     })
   }
 
   /** Tracks a connection that has no protocol handler yet, and closes it after a timeout. */
-  private trackConnectionDuringHandshake(
-    socket: Socket,
-    client: ClientAddress,
-    quota: AddressQuota,
-  ): TrackedConnection {
+  private trackHandshake(socket: Socket, client: ClientAddress, quota: AddressQuota): TrackedConnection {
     const since = monotonicMs()
     const close = (): void => void socket.destroy()
     const closeIfTimedOut = (nowMs: number): void => {
@@ -297,7 +293,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return tracked
   }
 
-  private acceptOrRejectConnection(socket: Socket, client: ClientAddress, isTrustedProxy: boolean): void {
+  private admitConnection(socket: Socket, client: ClientAddress, isTrustedProxy: boolean): void {
     // Reject denied networks. Clients behind a trusted proxy are checked per request instead.
     if (!isTrustedProxy && this.deniedNetworks.denies(client.v6, client.words)) {
       this.resetDeniedConnection(socket)
@@ -332,12 +328,12 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private rejectOverPerIpLimit(socket: Socket): void {
     this.httpCounters.connectionsOverIpLimit++
     socket.on('error', () => {})
-    if (this.connectionsBeingRejected >= MAX_CONCURRENT_503_REJECTIONS) {
+    if (this.rejectingCount >= MAX_CONCURRENT_503_REJECTIONS) {
       socket.destroy()
       return
     }
-    this.connectionsBeingRejected++
-    socket.once('close', () => this.connectionsBeingRejected--)
+    this.rejectingCount++
+    socket.once('close', () => this.rejectingCount--)
     this.tracker.setConnectionLimitResponse()
     this.sendFailureAndClose(socket)
   }
@@ -377,7 +373,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     socket: Socket,
     hello: string,
   ): void {
-    const handshaking = this.trackConnectionDuringHandshake(socket, client, quota)
+    const handshaking = this.trackHandshake(socket, client, quota)
     this.httpCounters.tls++
     this.tlsAcceptor!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
       if (secured === null) {
@@ -505,28 +501,25 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       this.deferredTasks = queue.slice(next).concat(this.deferredTasks)
       this.scheduleIterationEnd()
     }
-    this.tracker.announcesAwaitingCommit.publishToReplicaThread(this.replicaStatus)
-    this.tracker.announcesAwaitingCommit.watchCommitResults(this.respondToAnnouncesAfterCommit)
+    this.tracker.pendingChanges.publishToReplicaThread(this.servingState)
+    this.tracker.pendingChanges.watchCommitResults(this.respondAfterCommits)
   }
 
   /** Responds to announces whose commit result has arrived. Returns true if some need another attempt. */
-  private readonly respondToAnnouncesAfterCommit = (): boolean => {
-    this.tracker.respondToAnnouncesAfterCommit()
-    if (this.tracker.announcesAwaitingCommit.hasUnpublishedChanges) this.scheduleIterationEnd()
+  private readonly respondAfterCommits = (): boolean => {
+    this.tracker.respondAfterCommits()
+    if (this.tracker.pendingChanges.hasUnpublishedChanges) this.scheduleIterationEnd()
     return this.tracker.hasResponsesToRetry
   }
 
   private runTimeoutChecks(): boolean {
     const now = monotonicMs()
     this.stallDetector.tick(now)
-    this.tracker.serveOrExpireWaitingRequests(now)
-    if (this.tracker.announcesAwaitingCommit.hasUnpublishedChanges) this.scheduleIterationEnd()
+    this.tracker.processWaiting(now)
+    if (this.tracker.pendingChanges.hasUnpublishedChanges) this.scheduleIterationEnd()
     if (now - this.lastConnectionCheckMs >= 1000) this.closeTimedOutConnections(now)
     return (
-      this.connections.size +
-        this.tracker.announcesAwaitingCommit.usedSlotCount +
-        this.tracker.requestsAwaitingLeaderCount >
-      0
+      this.connections.size + this.tracker.pendingChanges.usedSlotCount + this.tracker.waitingRequestCount > 0
     )
   }
 
@@ -544,8 +537,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       ...this.httpCounters,
       connectionsNow: this.connections.size,
       callsNow: this.rpc.callsInFlight,
-      pendingNow: this.tracker.announcesAwaitingCommit.usedSlotCount,
-      waitingNow: this.tracker.requestsAwaitingLeaderCount,
+      pendingNow: this.tracker.pendingChanges.usedSlotCount,
+      waitingNow: this.tracker.waitingRequestCount,
     }
   }
 
@@ -554,14 +547,11 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.stopped = true
     this.listeners.stopListening()
     this.tracker.rejectNewRequests()
-    this.tracker.serveOrExpireWaitingRequests(monotonicMs())
-    this.tracker.announcesAwaitingCommit.publishToReplicaThread(this.replicaStatus)
+    this.tracker.processWaiting(monotonicMs())
+    this.tracker.pendingChanges.publishToReplicaThread(this.servingState)
     const deadline = monotonicMs() + this.options.requestTimeoutMs + 4 * TIMEOUT_CHECK_INTERVAL_MS
     while (
-      this.tracker.announcesAwaitingCommit.usedSlotCount +
-        this.tracker.forwardedCount +
-        this.rpc.callsInFlight >
-        0 &&
+      this.tracker.pendingChanges.usedSlotCount + this.tracker.forwardedCount + this.rpc.callsInFlight > 0 &&
       monotonicMs() < deadline
     )
       await new Promise((resolve) => setTimeout(resolve, TIMEOUT_CHECK_INTERVAL_MS / 5))

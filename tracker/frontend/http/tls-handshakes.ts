@@ -10,18 +10,15 @@ import type { AddressQuota } from './common/scheduling.ts'
 const MAX_HANDSHAKES_PER_ITERATION = 4
 
 export class TlsHandshakeQueue {
-  private readonly queuedHandshakesByAddress = new Map<AddressQuota, (() => void)[]>()
+  private readonly queuesByAddress = new Map<AddressQuota, (() => void)[]>()
   private handshakesThisIteration = 0
 
   /** Calls `start` to begin a TLS handshake, now or in a later event loop iteration. */
   schedule(source: AddressQuota, start: () => void): void {
-    const queue = this.queuedHandshakesByAddress.get(source)
+    const queue = this.queuesByAddress.get(source)
     if (queue !== undefined) queue.push(start)
-    else if (
-      this.handshakesThisIteration === MAX_HANDSHAKES_PER_ITERATION ||
-      this.queuedHandshakesByAddress.size > 0
-    )
-      this.queuedHandshakesByAddress.set(source, [start])
+    else if (this.handshakesThisIteration === MAX_HANDSHAKES_PER_ITERATION || this.queuesByAddress.size > 0)
+      this.queuesByAddress.set(source, [start])
     else {
       this.handshakesThisIteration++
       start()
@@ -31,15 +28,15 @@ export class TlsHandshakeQueue {
   /** Starts the waiting handshakes that fit into a new event loop iteration. Returns true if some remain. */
   startQueuedHandshakes(): boolean {
     this.handshakesThisIteration = 0
-    for (const [source, queue] of this.queuedHandshakesByAddress) {
+    for (const [source, queue] of this.queuesByAddress) {
       if (this.handshakesThisIteration === MAX_HANDSHAKES_PER_ITERATION) break
       this.handshakesThisIteration++
-      this.queuedHandshakesByAddress.delete(source)
+      this.queuesByAddress.delete(source)
       const start = queue.shift()!
       // Reinserting moves the address to the end of the round-robin order.
-      if (queue.length > 0) this.queuedHandshakesByAddress.set(source, queue)
+      if (queue.length > 0) this.queuesByAddress.set(source, queue)
       start()
     }
-    return this.queuedHandshakesByAddress.size > 0
+    return this.queuesByAddress.size > 0
   }
 }

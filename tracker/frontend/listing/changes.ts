@@ -25,7 +25,7 @@ export class SwarmChangeScanner {
   /** Number of torrent slots that the last scan covered. Every torrent number is below it. */
   scannedSlotCount = 0
   /** For each torrent slot, the scan in which its counts or publication last changed, or 0 if it is empty. */
-  scanNumberOfLastChangeBySlot = new Uint32Array(0)
+  changedAtScan = new Uint32Array(0)
   /** Total number of torrents that scans found removed. The most recent ones are in `removals`. */
   totalRemovedTorrents = 0
   private removals: RemovedTorrent[] = []
@@ -71,10 +71,10 @@ export class SwarmChangeScanner {
     // Initialize new slots with -1, which matches no seqlock sequence, so that the next scan reads their
     // torrents.
     sequences.fill(-1).set(this.seqlockValuesBySlot)
-    changedInScan.set(this.scanNumberOfLastChangeBySlot)
+    changedInScan.set(this.changedAtScan)
     lastValues.set(this.lastScannedTorrentData)
     this.seqlockValuesBySlot = sequences
-    this.scanNumberOfLastChangeBySlot = changedInScan
+    this.changedAtScan = changedInScan
     this.lastScannedTorrentData = lastValues
   }
 
@@ -84,7 +84,7 @@ export class SwarmChangeScanner {
     if (rowReader.lastReadHitConcurrentWrite) return
     const same =
       exists &&
-      this.scanNumberOfLastChangeBySlot[torrentSlot] !== 0 &&
+      this.changedAtScan[torrentSlot] !== 0 &&
       this.slotHeldSameTorrentAtScan(rowReader, torrentSlot)
     if (!same) this.recordRemoval(torrentSlot)
     this.seqlockValuesBySlot[torrentSlot] = rowReader.seqlockValueAtRead
@@ -99,7 +99,7 @@ export class SwarmChangeScanner {
     if (same && values.every((value, i) => lastScannedTorrentData[o + 5 + i] === value)) return
     lastScannedTorrentData.set(rowReader.infoHash, o)
     lastScannedTorrentData.set(values, o + 5)
-    this.scanNumberOfLastChangeBySlot[torrentSlot] = this.scanCount
+    this.changedAtScan[torrentSlot] = this.scanCount
   }
 
   /**
@@ -122,13 +122,13 @@ export class SwarmChangeScanner {
 
   /** Marks a torrent as changed in the next scan, so that watchers read it again. */
   markChangedInNextScan(torrentSlot: number): void {
-    this.scanNumberOfLastChangeBySlot[torrentSlot] = this.scanCount + 1
+    this.changedAtScan[torrentSlot] = this.scanCount + 1
   }
 
   /** Records the removal of the torrent in this slot, if any. */
   private recordRemoval(torrentSlot: number): void {
-    if (this.scanNumberOfLastChangeBySlot[torrentSlot] === 0) return
-    this.scanNumberOfLastChangeBySlot[torrentSlot] = 0
+    if (this.changedAtScan[torrentSlot] === 0) return
+    this.changedAtScan[torrentSlot] = 0
     this.seqlockValuesBySlot[torrentSlot] = -1
     const from = torrentSlot * WORDS_PER_TORRENT
     const infoHash = new Uint8Array(this.lastScannedTorrentData.slice(from, from + 5).buffer)

@@ -51,7 +51,7 @@ export function sortSwarms(
 }
 
 /** Calls `visit` for each torrent that matches the filter. `row` is reused between calls. */
-export function forEachTorrentMatchingFilter(
+export function forEachMatch(
   store: Store,
   matcher: SwarmFilter,
   visit: (row: SwarmRowReader, torrentSlot: number) => void,
@@ -67,7 +67,7 @@ export function forEachTorrentMatchingFilter(
 function sortByNumericKey(store: Store, query: ListQuery, wasShown: WasOnEarlierPage): SortedSwarms {
   let words = new Uint32Array(2 * 1024)
   let count = 0
-  forEachTorrentMatchingFilter(store, new SwarmFilter(query.filter), (row, torrentSlot) => {
+  forEachMatch(store, new SwarmFilter(query.filter), (row, torrentSlot) => {
     if (2 * count === words.length) {
       const more = new Uint32Array(4 * count)
       more.set(words)
@@ -89,7 +89,7 @@ function sortByNumericKey(store: Store, query: ListQuery, wasShown: WasOnEarlier
 
 function sortByName(store: Store, query: ListQuery, wasShown: WasOnEarlierPage): SortedSwarms {
   const all: { readonly name: string; readonly torrentSlot: number }[] = []
-  forEachTorrentMatchingFilter(store, new SwarmFilter(query.filter), (row, torrentSlot) =>
+  forEachMatch(store, new SwarmFilter(query.filter), (row, torrentSlot) =>
     all.push({ name: sortKeyOf(row, 'name') as string, torrentSlot }),
   )
   all.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : a.torrentSlot - b.torrentSlot))

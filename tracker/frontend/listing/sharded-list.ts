@@ -15,7 +15,7 @@ import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 import { DEFAULT_PAGE_SIZE, invalidPageTokenError, listedSwarmOf, listQueryOf } from './list.ts'
 import { LIST_SERVICE } from './messages.ts'
-import { forEachTorrentMatchingFilter, type ListQuery, sortKeyOf } from './order.ts'
+import { forEachMatch, type ListQuery, sortKeyOf } from './order.ts'
 import { queryHashOf, truncateSortKey } from './pages.ts'
 
 /** Maximum number of cached orders, and of their rows together. A row takes about 60 bytes. */
@@ -110,7 +110,7 @@ export class ShardedList {
     // Publication times are on each shard's own clock, so they are compared as Unix times.
     const clockOffsetSeconds = Math.round((Date.now() - store.timeMs) / 1000)
     const positions: Position[] = []
-    forEachTorrentMatchingFilter(store, new SwarmFilter(query.filter, routes), (row, torrentNumber) => {
+    forEachMatch(store, new SwarmFilter(query.filter, routes), (row, torrentNumber) => {
       let key = sortKeyOf(row, query.order)
       if (typeof key === 'string') key = truncateSortKey(key).lastSortKey
       else if (query.order === 'age' && row.isPublished) key -= clockOffsetSeconds

@@ -44,7 +44,7 @@ export class AllSwarmsWatch<T> implements Watch<T> {
   /** Bitmap of the torrents that were sent to the client, by number. */
   private sentTorrentsBitmap = new Uint8Array(0)
   /** Number of the latest table scan whose changes have all been sent to the client. */
-  private lastFullySentScanNumber = 0
+  private lastSentScan = 0
   /** The scanner's count of removed torrents when the client was last told about removals. */
   private sentRemovalCount = 0
   /**
@@ -69,17 +69,17 @@ export class AllSwarmsWatch<T> implements Watch<T> {
     const continuing = this.nextTorrentSlotToSend > 0
     if (reset) {
       this.sentTorrentsBitmap = new Uint8Array(0)
-      this.lastFullySentScanNumber = 0
+      this.lastSentScan = 0
       this.nextTorrentSlotToSend = 0
     }
-    const removedInfoHashes = reset ? [] : this.takeRemovalsToReportToClient(removed)
+    const removedInfoHashes = reset ? [] : this.takeRemovals(removed)
     this.sentRemovalCount = changeScanner.totalRemovedTorrents
     if (this.nextTorrentSlotToSend === 0) this.scanNumberBeingSent = changeScanner.scanCount
     this.growBitmap()
     const swarms = this.collectChangedSwarms(removedInfoHashes)
     const more = this.nextTorrentSlotToSend < changeScanner.scannedSlotCount
     if (!more) {
-      this.lastFullySentScanNumber = this.scanNumberBeingSent
+      this.lastSentScan = this.scanNumberBeingSent
       this.nextTorrentSlotToSend = 0
     }
     if (!reset && !continuing && !more && swarms.length + removedInfoHashes.length === 0) return null
@@ -94,7 +94,7 @@ export class AllSwarmsWatch<T> implements Watch<T> {
     this.sentTorrentsBitmap = sent
   }
 
-  private takeRemovalsToReportToClient(removed: readonly RemovedTorrent[]): InfoHash[] {
+  private takeRemovals(removed: readonly RemovedTorrent[]): InfoHash[] {
     const gone: InfoHash[] = []
     for (const { torrentSlot, infoHash } of removed) if (this.clearSentBit(torrentSlot)) gone.push(infoHash)
     return gone
@@ -113,12 +113,12 @@ export class AllSwarmsWatch<T> implements Watch<T> {
    * longer match the filter are added to `gone`.
    */
   private collectChangedSwarms(gone: InfoHash[]): T[] {
-    const { changeScanner, rowReader, lastFullySentScanNumber } = this
-    const { scanNumberOfLastChangeBySlot, scannedSlotCount } = changeScanner
+    const { changeScanner, rowReader, lastSentScan } = this
+    const { changedAtScan, scannedSlotCount } = changeScanner
     const swarms: T[] = []
     let torrentSlot = this.nextTorrentSlotToSend
     for (; torrentSlot < scannedSlotCount && swarms.length < MAX_SWARMS_PER_MESSAGE; torrentSlot++) {
-      if (scanNumberOfLastChangeBySlot[torrentSlot]! <= lastFullySentScanNumber) continue
+      if (changedAtScan[torrentSlot]! <= lastSentScan) continue
       // If the torrent is unreadable or its slot was reused since the last scan, defer it to the next scan.
       if (
         !rowReader.tryReadTorrent(torrentSlot * TORRENT_RECORD_WORDS) ||
@@ -148,7 +148,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
   private readonly watchedInfoHashes: readonly InfoHash[]
   private readonly peers: PeerListRange | null
   private readonly convertRow: RowConverter<T>
-  private readonly lastSentStateBySwarmIndex: LastSentSwarmState[]
+  private readonly sentStates: LastSentSwarmState[]
   private hasSentInitialState = false
 
   /** `peers` is the range of each swarm's peers to send, or null for none. */
@@ -162,7 +162,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
     this.watchedInfoHashes = hashes
     this.peers = peers
     this.convertRow = convertRow
-    this.lastSentStateBySwarmIndex = hashes.map(() => NOTHING_SENT)
+    this.sentStates = hashes.map(() => NOTHING_SENT)
   }
 
   nextUpdate(): WatchUpdate<T> | null {
@@ -174,17 +174,17 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
       const exists =
         k >= 0 && rowReader.tryReadTorrent(k) && rowReader.infoHash.every((word, at) => word === words[at])
       if (rowReader.lastReadHitConcurrentWrite) return
-      const before = this.lastSentStateBySwarmIndex[i]!
+      const before = this.sentStates[i]!
       if (!exists) {
         if (before !== NOTHING_SENT) update.removedInfoHashes.push(infoHash)
-        this.lastSentStateBySwarmIndex[i] = NOTHING_SENT
+        this.sentStates[i] = NOTHING_SENT
         return
       }
       if (rowReader.seqlockValueAtRead === before.seqlockValue) return
       const fingerprint = fingerprintOf(rowReader)
       if (fingerprint !== before.fingerprint) update.swarms.push(this.convertRow(rowReader))
       if (this.peers !== null) update.peers.push({ infoHash, ...peersPageOf(rowReader, this.peers) })
-      this.lastSentStateBySwarmIndex[i] = { seqlockValue: rowReader.seqlockValueAtRead, fingerprint }
+      this.sentStates[i] = { seqlockValue: rowReader.seqlockValueAtRead, fingerprint }
     })
     const reset = !this.hasSentInitialState
     this.hasSentInitialState = true

@@ -62,7 +62,7 @@ export class SwarmWatchStreams {
   private changeScanner: SwarmChangeScanner | null = null
   private allSwarmsWatchCount = 0
   private nextScanAtMs = 0
-  private readonly shutdownAbortController = new AbortController()
+  private readonly shutdownAbort = new AbortController()
 
   constructor(store: Store) {
     this.store = store
@@ -83,7 +83,7 @@ export class SwarmWatchStreams {
     if (!this.streamSlots.tryAcquire(eviction, client)) throw streamLimitError()
     const endMs = monotonicMs() + STREAM_LIFETIME_MS
     try {
-      const either = AbortSignal.any([signal, eviction.signal, this.shutdownAbortController.signal])
+      const either = AbortSignal.any([signal, eviction.signal, this.shutdownAbort.signal])
       if (!this.routes.isSharded) yield* this.watchThisShard(request, either)
       if (this.routes.isSharded && watchAllShards !== undefined) yield* watchAllShards(request, endMs, either)
       // If the call's deadline has passed, end with that error, even if the client has not noticed it yet.
@@ -114,7 +114,7 @@ export class SwarmWatchStreams {
 
   /** Ends all current and future streams gracefully. */
   endAllStreams(): void {
-    this.shutdownAbortController.abort()
+    this.shutdownAbort.abort()
   }
 
   private createWatch(request: WatchSwarmsRequest): Watch<ListedSwarmMessage> {

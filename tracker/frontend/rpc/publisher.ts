@@ -161,7 +161,7 @@ export class Publisher {
         Code.ResourceExhausted,
       )
     }
-    const wasApplied = await this.commitTorrentMetadataToRaft(request, byToken)
+    const wasApplied = await this.commitPublication(request, byToken)
     const now = this.publishedMetadataOf(request.infoHash)
     if (!wasApplied || !this.servesTorrent(request)) return null
     if (now === null) {
@@ -175,10 +175,7 @@ export class Publisher {
   }
 
   /** Resolves with false if the torrent moved to another shard before the metadata was applied. */
-  private async commitTorrentMetadataToRaft(
-    request: PublishRequest,
-    hadWriteToken: boolean,
-  ): Promise<boolean> {
+  private async commitPublication(request: PublishRequest, hadWriteToken: boolean): Promise<boolean> {
     const { publish, requestTimeoutMs } = this.options
     const { name, sizeBytes, pieceLengthBytes, filesCount } = request
     const metadata = {

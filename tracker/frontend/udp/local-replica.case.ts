@@ -20,8 +20,8 @@ const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)
 export class LocalReplica {
   readonly storeBuffers: StoreBuffers
   readonly store: Store
-  readonly replicaStatusBuffer = allocateSharedStateBuffer()
-  readonly replicaStatus = new SharedReplicaState(this.replicaStatusBuffer)
+  readonly servingStateBuffer = allocateSharedStateBuffer()
+  readonly servingState = new SharedReplicaState(this.servingStateBuffer)
   /** While true, queued swarm changes are not applied, as with a leader that cannot commit. */
   commitsPaused = false
   /**
@@ -59,9 +59,9 @@ export class LocalReplica {
         clusterVersion: MAX_CLUSTER_VERSION,
       }),
     )
-    this.replicaStatus.setAnnounceIntervalSeconds(1800)
-    this.replicaStatus.setLeaseUntil(Infinity)
-    this.replicaStatus.setState(SERVING)
+    this.servingState.setAnnounceIntervalSeconds(1800)
+    this.servingState.setLeaseUntil(Infinity)
+    this.servingState.setState(SERVING)
     this.store.hashing.reloadHashKey()
   }
 
@@ -132,17 +132,17 @@ export class LocalReplica {
     this.applyLoop = (async () => {
       while (!this.stopRequested) {
         if (this.applyQueuedChanges()) continue
-        const sleep = this.replicaStatus.sleepReplicaThread(50)
-        if (!this.commitsPaused && this.applyQueuedChanges()) this.replicaStatus.clearReplicaSleepFlag()
+        const sleep = this.servingState.sleepReplicaThread(50)
+        if (!this.commitsPaused && this.applyQueuedChanges()) this.servingState.clearReplicaSleepFlag()
         else if (sleep.async) await sleep.value
-        this.replicaStatus.clearReplicaSleepFlag()
+        this.servingState.clearReplicaSleepFlag()
       }
     })()
   }
 
   async stop(): Promise<void> {
     this.stopRequested = true
-    this.replicaStatus.wakeReplicaThread()
+    this.servingState.wakeReplicaThread()
     await this.applyLoop
   }
 }

@@ -21,7 +21,7 @@ function simulateAndCountDelayedMs(
   for (let now = from; now < from + ms; now++) {
     const isCoalescing = coalescer.nextDelayMicroseconds(now) > 0
     if (isCoalescing) coalescedMs++
-    coalescer.recordReceivedDatagrams(perMs(isCoalescing))
+    coalescer.recordDatagrams(perMs(isCoalescing))
     coalescer.recordSleep(idle)
   }
   return coalescedMs

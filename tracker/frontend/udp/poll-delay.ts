@@ -44,7 +44,7 @@ export class WakeupCoalescer {
   }
 
   /** Records `n` received datagrams. */
-  recordReceivedDatagrams(n: number): void {
+  recordDatagrams(n: number): void {
     this.datagramsInMeasurement += n
   }
 
@@ -60,7 +60,7 @@ export class WakeupCoalescer {
     const elapsedMs = nowMs - this.measureStartMs
     if (elapsedMs >= RATE_MEASUREMENT_WINDOW_MS) {
       if (!this.isDelayingPolls) this.decideWhetherToDelay(nowMs, elapsedMs)
-      else if (!this.hasCheckedRateWhileDelaying) this.backOffIfDelaySlowsClients(nowMs, elapsedMs)
+      else if (!this.hasCheckedRateWhileDelaying) this.maybeBackOff(nowMs, elapsedMs)
       else if (elapsedMs >= DELAYED_POLLING_PERIOD_MS) this.stopDelayingPolls(nowMs)
     }
     return this.isDelayingPolls ? this.delayMicroseconds : 0
@@ -87,7 +87,7 @@ export class WakeupCoalescer {
    * Stops delaying polls for a while if the request rate fell, which means that clients wait for each
    * response before they send again.
    */
-  private backOffIfDelaySlowsClients(nowMs: number, elapsedMs: number): void {
+  private maybeBackOff(nowMs: number, elapsedMs: number): void {
     this.hasCheckedRateWhileDelaying = true
     if (
       this.datagramsInMeasurement / elapsedMs >=

@@ -77,7 +77,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonl
   const replica = new LocalReplica(16 << 20)
   const changeRingBuffers = allocateFrontEndRings(256, 256)
   replica.attachWorkerRings(changeRingBuffers)
-  const { replicaStatus } = replica
+  const { servingState } = replica
   const bench = createPacketFixture(replica.storeBuffers, {
     changeRingBuffers,
     routeWords: PROXY_ROUTE_WORDS,
@@ -102,7 +102,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonl
     changeRing,
     peerRefreshRing,
     commitResultRing,
-    replicaStatus,
+    servingState,
   }
   const more = {
     counts,
@@ -116,7 +116,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonl
   /** Delivers datagrams from a proxy at 127.0.0.1:9, runs one iteration and returns the responses. */
   const exchange = (...datagrams: Uint8Array[]): SentDatagram[] => {
     for (const bytes of datagrams) arriving.push({ from, port: 9, bytes })
-    loop.pollAllSocketsNextIteration()
+    loop.scheduleFullPoll()
     loop.runIteration()
     return sent.splice(0)
   }
@@ -127,10 +127,10 @@ export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonl
     return sent.splice(0)
   }
   const count = (name: UdpCounter): number => counts[UDP_COUNTER_NAMES.indexOf(name)]!
-  replicaStatus.setLeadershipPeriod(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
+  servingState.setLeadershipPeriod(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
   return {
     replica,
-    control: replicaStatus,
+    control: servingState,
     loop,
     clock,
     arriving,

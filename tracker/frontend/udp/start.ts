@@ -52,7 +52,7 @@ export type UdpOptions = {
   /**
    * Shared memory through which the replica thread reports its state and read lease (`SharedReplicaState`).
    */
-  readonly replicaStatus: SharedArrayBuffer
+  readonly servingState: SharedArrayBuffer
   /**
    * Each worker's ring buffers to the replica thread. One worker is started per entry. Create their eventfds
    * with `createEventFd`.
@@ -163,7 +163,7 @@ const workerConfigFor = (
   reusePort: options.ringBuffersByWorker.length > 1,
   seed: randomInt(1, 2 ** 31),
   store: options.store,
-  replicaStatus: options.replicaStatus,
+  servingState: options.servingState,
   changeRingBuffers: options.ringBuffersByWorker[i]!,
   forwardQueue: options.forwardQueues?.[i] ?? null,
   counters: createCounterBuffer(),

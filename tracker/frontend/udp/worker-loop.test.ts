@@ -84,7 +84,7 @@ function createWorker(replica = new LocalReplica(16 << 20)) {
     { changeRingBuffers },
   )
   const { socket, arriving, sent } = socketInMemory()
-  const { replicaStatus } = replica
+  const { servingState } = replica
   const clock = [0]
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
   const commitResultRing = new OutcomeRing(changeRingBuffers.commitResultRingBuffer)
@@ -95,7 +95,7 @@ function createWorker(replica = new LocalReplica(16 << 20)) {
     changeRing,
     peerRefreshRing,
     commitResultRing,
-    replicaStatus,
+    servingState,
     counts,
   }
   const loop = new WorkerLoop({
@@ -112,7 +112,7 @@ function createWorker(replica = new LocalReplica(16 << 20)) {
     loop.runIteration()
     return responses()
   }
-  return { replica, replicaStatus, loop, arriving, clock, responses, exchange, counts }
+  return { replica, servingState, loop, arriving, clock, responses, exchange, counts }
 }
 
 const connectRequest = (transactionId: number): Uint8Array =>
@@ -147,10 +147,10 @@ const connectionIdOf = (responses: readonly (UdpResponse | InvalidResponse)[]): 
   responses.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
 
 test('if the read lease expires while queued requests are handled, each gets one response and no announce is applied twice', () => {
-  const { replica, replicaStatus, loop, clock, responses, exchange } = createWorker()
+  const { replica, servingState, loop, clock, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
 
-  replicaStatus.setLeaseUntil(0)
+  servingState.setLeaseUntil(0)
   assert.deepEqual(
     exchange(startedAnnounce(id, 2), scrapeRequest(id, 3), startedAnnounce(id, 4), scrapeRequest(id, 5)),
     [],
@@ -158,12 +158,12 @@ test('if the read lease expires while queued requests are handled, each gets one
 
   // The read lease is valid at the start of the iteration (999 ms), but not when the responses are sent (1001
   // ms).
-  replicaStatus.setLeaseUntil(1000)
+  servingState.setLeaseUntil(1000)
   clock.splice(0, 1, 999, 1001)
   loop.runIteration()
   assert.deepEqual(responses(), [])
 
-  replicaStatus.setLeaseUntil(Infinity)
+  servingState.setLeaseUntil(Infinity)
   loop.runIteration()
   replica.applyQueuedChanges()
   loop.runIteration()
@@ -190,12 +190,12 @@ test('after a freeze, drops all announces in the socket buffer but serves connec
 })
 
 test('the time in the socket buffer counts toward the wait for a leader', () => {
-  const { replica, replicaStatus, loop, clock, exchange } = createWorker()
+  const { replica, servingState, loop, clock, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
-  replicaStatus.setLeaseUntil(0)
+  servingState.setLeaseUntil(0)
   clock[0] = 3000
   exchange(startedAnnounce(id, 2))
-  replicaStatus.setLeaseUntil(Infinity)
+  servingState.setLeaseUntil(Infinity)
   clock[0] = 4000
   loop.runIteration()
   assert.equal(replica.applyQueuedChanges(), false)
@@ -221,14 +221,14 @@ test('retries a re-announce while its swarm is being modified, and sends it thro
   const writing = (): void => void torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
   writing()
   assert.deepEqual(kindsAndTransactionIds(exchange(regularAnnounce(id, 2))), [])
-  assert.equal(loop.shouldYieldToReplicaThread, false)
+  assert.equal(loop.shouldYield, false)
   loop.runIteration()
   assert.deepEqual(kindsAndTransactionIds(responses()), [])
-  assert.equal(loop.shouldYieldToReplicaThread, true)
+  assert.equal(loop.shouldYield, true)
   writing()
   loop.runIteration()
   assert.deepEqual(kindsAndTransactionIds(responses()), ['announce 2'])
-  assert.equal(loop.shouldYieldToReplicaThread, false)
+  assert.equal(loop.shouldYield, false)
   assert.equal(replica.processedChangeCount, 1)
   assert.deepEqual([counts[ANNOUNCES], counts[SWARM_READ_CONFLICTS]], [2, 1])
 
@@ -265,8 +265,8 @@ test('a postponed re-announce does not undo a later stopped announce', () => {
 })
 
 test('without a leader, serves connects and queues announces and scrapes', () => {
-  const { replica, replicaStatus, loop, responses, exchange } = createWorker()
-  replicaStatus.setLeaseUntil(0)
+  const { replica, servingState, loop, responses, exchange } = createWorker()
+  servingState.setLeaseUntil(0)
   const first = exchange(connectRequest(1))
   assert.deepEqual(kindsAndTransactionIds(first), ['connect 1'])
   const id = connectionIdOf(first)
@@ -277,7 +277,7 @@ test('without a leader, serves connects and queues announces and scrapes', () =>
     ['connect 3', 'connect 5'],
   )
   assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(id, 6))), [])
-  replicaStatus.setLeaseUntil(Infinity)
+  servingState.setLeaseUntil(Infinity)
   loop.runIteration()
   replica.applyQueuedChanges()
   loop.runIteration()
@@ -285,20 +285,20 @@ test('without a leader, serves connects and queues announces and scrapes', () =>
 })
 
 test('applies the current settings to requests that waited for the replica to catch up', () => {
-  const { replica, replicaStatus, loop, responses, exchange } = createWorker()
+  const { replica, servingState, loop, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
-  replicaStatus.setLeaseUntil(0)
+  servingState.setLeaseUntil(0)
   assert.deepEqual(exchange(startedAnnounce(id, 2)), [])
   replica.applyEntry(settingsEntry({ passkeys: 'required' }))
-  replicaStatus.setLeaseUntil(Infinity)
+  servingState.setLeaseUntil(Infinity)
   loop.runIteration()
   assert.deepEqual(kindsAndTransactionIds(responses()), ['error 2'])
 })
 
 test('responds exactly once to a connect request if the read lease expires before the response is sent', () => {
-  const { replicaStatus, loop, clock, responses, exchange } = createWorker()
+  const { servingState, loop, clock, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
-  replicaStatus.setLeaseUntil(1000)
+  servingState.setLeaseUntil(1000)
   clock.splice(0, 1, 999, 1001)
   assert.deepEqual(
     kindsAndTransactionIds(
@@ -306,7 +306,7 @@ test('responds exactly once to a connect request if the read lease expires befor
     ),
     ['connect 3', 'connect 5'],
   )
-  replicaStatus.setLeaseUntil(Infinity)
+  servingState.setLeaseUntil(Infinity)
   loop.runIteration()
   assert.deepEqual(kindsAndTransactionIds(responses()).sort(), ['scrape 2', 'scrape 4'])
 })
@@ -325,27 +325,27 @@ test('serves connect requests queued before bootstrap once the connection ID key
     CTRL_CONNECTION_ID_KEYS_OFFSET,
     CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
   )
-  const { replicaStatus, loop, responses, exchange } = createWorker(replica)
-  replicaStatus.setLeaseUntil(0)
+  const { servingState, loop, responses, exchange } = createWorker(replica)
+  servingState.setLeaseUntil(0)
   assert.deepEqual(exchange(connectRequest(1), scrapeRequest(0n, 2), connectRequest(3)), [])
   assert.deepEqual(exchange(connectRequest(4)), [])
   words.set(keys, CTRL_CONNECTION_ID_KEYS_OFFSET)
   loop.runIteration()
   const now = responses()
   assert.deepEqual(kindsAndTransactionIds(now), ['connect 1', 'connect 3', 'connect 4'])
-  replicaStatus.setLeaseUntil(Infinity)
+  servingState.setLeaseUntil(Infinity)
   assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(connectionIdOf(now), 5))), ['scrape 5'])
 })
 
 test('a connection ID issued by a long-partitioned replica is still valid on that replica after it rejoins', () => {
-  const { replica, replicaStatus, clock, exchange } = createWorker()
+  const { replica, servingState, clock, exchange } = createWorker()
   const old = connectionIdOf(exchange(connectRequest(1)))
-  replicaStatus.setLeaseUntil(0)
+  servingState.setLeaseUntil(0)
   clock[0] = 600_000
   const id = connectionIdOf(exchange(connectRequest(2)))
   // Advance cluster time by ten connection ID periods, as happens when the partitioned replica catches up.
   for (let ms = 0; ms < 10 * CONNECTION_ID_WINDOW_MS; ms += 2000) replica.advanceClusterTime(2000)
-  replicaStatus.setLeaseUntil(Infinity)
+  servingState.setLeaseUntil(Infinity)
   clock[0] = 630_000
   // Poll the empty socket, so that the jump of the clock does not look like a freeze.
   exchange()

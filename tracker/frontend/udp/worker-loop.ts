@@ -68,7 +68,7 @@ export type WorkerLoopOptions = {
   readonly changeRing: ChangeRing
   readonly peerRefreshRing: WordRing
   readonly commitResultRing: OutcomeRing
-  readonly replicaStatus: SharedReplicaState
+  readonly servingState: SharedReplicaState
   readonly counts: UdpCounterArray
   readonly coalescer: WakeupCoalescer
   /** Drops or defers datagrams by their sender. */
@@ -103,7 +103,7 @@ class SocketState {
   readonly requestSlotByResponse: Int32Array
   iterationsLeftToSkip = 0
   /** True if the requests that wait for a leader may include BEP 15 connect requests. */
-  mayHaveQueuedConnectRequests = false
+  mayHaveConnects = false
 
   constructor(number: number, socket: UdpSocket, maxWaiting: number, isOnlySocket: boolean, nowMs: number) {
     this.socketIndex = number
@@ -127,16 +127,16 @@ export class WorkerLoop {
   private nowMs = 0
   private lastSettingsReloadMs = -Infinity
   /** True if this replica had a read lease in the previous iteration. */
-  private hadLeaseInLastIteration = false
-  private publishedChangeRingTail: number
+  private hadLease = false
+  private publishedTail: number
   /** How long the caller may sleep after `runIteration` has returned false, in milliseconds. */
   suggestedSleepMs = MAX_SLEEP_MS
   /** Number of datagrams received in the last `runIteration`. */
-  datagramsInLastIteration = 0
+  lastDatagramCount = 0
   /**
    * True if a retry found the replica thread still modifying its swarm. The worker should then yield the CPU.
    */
-  shouldYieldToReplicaThread = false
+  shouldYield = false
 
   constructor(options: WorkerLoopOptions) {
     this.options = options
@@ -144,31 +144,28 @@ export class WorkerLoop {
       (socket, i) =>
         new SocketState(i, socket, options.maxAwaitingLeader, options.sockets.length === 1, options.now()),
     )
-    this.publishedChangeRingTail = options.changeRing.tail
+    this.publishedTail = options.changeRing.tail
   }
 
   /** Runs one iteration. Returns false if there appears to be nothing left to do. */
   runIteration(): boolean {
-    const { replicaStatus, counts, packetHandler, pendingCommits } = this.options
+    const { servingState, counts, packetHandler, pendingCommits } = this.options
     const now = this.options.now()
     this.nowMs = now
-    const state = replicaStatus.state
-    const serving = replicaStatus.canServeReads(now)
+    const state = servingState.state
+    const serving = servingState.canServeReads(now)
     // Without a read lease the replicated settings may have been stale, so reload them when the lease
     // returns.
-    if (
-      now - this.lastSettingsReloadMs >= SETTINGS_RELOAD_INTERVAL_MS ||
-      (serving && !this.hadLeaseInLastIteration)
-    )
+    if (now - this.lastSettingsReloadMs >= SETTINGS_RELOAD_INTERVAL_MS || (serving && !this.hadLease))
       this.reloadSettingsAndCounters(now)
-    this.hadLeaseInLastIteration = serving
-    packetHandler.beginBatch(now, replicaStatus.intervalSeconds, replicaStatus.diskFull)
+    this.hadLease = serving
+    packetHandler.beginBatch(now, servingState.intervalSeconds, servingState.diskFull)
     let busy = false
-    this.datagramsInLastIteration = 0
-    this.shouldYieldToReplicaThread = false
+    this.lastDatagramCount = 0
+    this.shouldYield = false
     this.suggestedSleepMs = state === STOPPING ? NO_LEASE_SLEEP_MS : MAX_SLEEP_MS
     if (this.hasForwardedResponse) this.sendForwardedResponses()
-    if (replicaStatus.canRespondAfterCommit(now)) busy = this.processCommitResults()
+    if (servingState.canRespondAfterCommit(now)) busy = this.processCommitResults()
     else if (this.options.commitResultRing.hasUnreadOutcome()) this.suggestedSleepMs = NO_LEASE_SLEEP_MS
     let waiting = 0
     let retries = pendingCommits.responseRetryCount
@@ -176,10 +173,10 @@ export class WorkerLoop {
       const socketState = this.socketStates[p]!
       if (socketState.awaitingLease.count > 0) {
         if (!serving) this.expireQueuedAndServeConnects(socketState)
-        else if (socketState.isMulticast) this.serveOrDropQueuedMulticast(socketState)
+        else if (socketState.isMulticast) this.drainMulticast(socketState)
         else busy = this.serveQueuedRequests(socketState) || busy
       }
-      if (socketState.swarmBusyRetries.count > 0) this.retryPostponedAnnounces(socketState, serving)
+      if (socketState.swarmBusyRetries.count > 0) this.retryPostponed(socketState, serving)
       if (state !== STOPPING && this.receiveAndHandleBatch(socketState, serving)) busy = true
       if (socketState.socket.outbox.queuedCount > 0)
         this.sendIfLeaseHeld(socketState, socketState.socket.inbox)
@@ -190,7 +187,7 @@ export class WorkerLoop {
     if (retries > 0) this.suggestedSleepMs = SWARM_READ_RETRY_SLEEP_MS
     counts[AWAITING_LEADER_GAUGE] = waiting
     counts[AWAITING_COMMIT_GAUGE] = pendingCommits.slotsInUse
-    this.publishRingsToReplicaThread()
+    this.publishRings()
     return busy
   }
 
@@ -233,14 +230,14 @@ export class WorkerLoop {
     // Retry the responses whose swarm was being modified. Those that fail again are appended to the same
     // array, which is safe because the write position never passes the read position.
     for (let j = 0; j < retries; j++)
-      busy = this.processCommitResult(pendingCommits.slotsAwaitingResponseRetry[j]!, APPLIED) || busy
-    this.shouldYieldToReplicaThread = pendingCommits.responseRetryCount > 0
+      busy = this.processCommitResult(pendingCommits.retrySlots[j]!, APPLIED) || busy
+    this.shouldYield = pendingCommits.responseRetryCount > 0
     while (commitResultRing.readNextOutcome()) {
       busy = true
       const { firstSequenceNumber, changeCount, outcome } = commitResultRing
       for (let j = 0; j < changeCount; j++) {
         if (j % MAX_PREFETCH_BATCH === 0)
-          packetHandler.prefetcher.prefetchCommittedAnnounces(firstSequenceNumber + j, changeCount - j)
+          packetHandler.prefetcher.prefetchCommitted(firstSequenceNumber + j, changeCount - j)
         const slot = pendingCommits.slotOfSequence((firstSequenceNumber + j) | 0)
         if (slot >= 0) this.processCommitResult(slot, outcome)
       }
@@ -281,8 +278,8 @@ export class WorkerLoop {
     const { counts, senderFilter } = this.options
     counts[DATAGRAMS_RECEIVED]! += received
     if (received > 0) counts[RECEIVED_BATCHES]!++
-    this.datagramsInLastIteration += received
-    this.options.coalescer.recordReceivedDatagrams(received)
+    this.lastDatagramCount += received
+    this.options.coalescer.recordDatagrams(received)
     if (this.isPastDeadline(arrivalTimes.batchArrivedMs)) this.dropExpiredRequests(socket.inbox, received)
     const n =
       senderFilter?.filterBatch(socket.inbox, received, more, heavySenderBacklog, this.nowMs) ?? received
@@ -309,7 +306,7 @@ export class WorkerLoop {
   }
 
   private leaderSinceMs(): number {
-    return this.options.replicaStatus.leaderSinceMs(this.nowMs)
+    return this.options.servingState.leaderSinceMs(this.nowMs)
   }
 
   /**
@@ -361,7 +358,7 @@ export class WorkerLoop {
   }
 
   /** Serves or drops the queued multicast requests once there is a leader again. */
-  private serveOrDropQueuedMulticast(socketState: SocketState): void {
+  private drainMulticast(socketState: SocketState): void {
     const { awaitingLease } = socketState
     const since = this.leaderSinceMs()
     if (since === Number.POSITIVE_INFINITY) {
@@ -378,7 +375,7 @@ export class WorkerLoop {
   }
 
   /** Makes the next iteration poll every socket. Call after sleeping. */
-  pollAllSocketsNextIteration(): void {
+  scheduleFullPoll(): void {
     for (const socketState of this.socketStates) socketState.iterationsLeftToSkip = 0
   }
 
@@ -408,7 +405,7 @@ export class WorkerLoop {
   private postponeWhileSwarmBusy(socketState: SocketState, inbox: Inbox, i: number, arrivedMs: number): void {
     const { packetHandler } = this.options
     packetHandler.lastDatagramNeedsRetry = false
-    if (packetHandler.isRetryingDatagram) this.shouldYieldToReplicaThread = true
+    if (packetHandler.isRetryingDatagram) this.shouldYield = true
     const inTime = !socketState.isMulticast && this.nowMs - arrivedMs < MAX_POSTPONE_MS
     if (inTime && socketState.swarmBusyRetries.push(inbox, i, arrivedMs)) return
     const { isRetryingDatagram } = packetHandler
@@ -419,7 +416,7 @@ export class WorkerLoop {
   }
 
   /** Retries each postponed announce once. */
-  private retryPostponedAnnounces(socketState: SocketState, serving: boolean): void {
+  private retryPostponed(socketState: SocketState, serving: boolean): void {
     const { packetHandler } = this.options
     const { swarmBusyRetries, socket } = socketState
     const { outbox } = socket
@@ -481,7 +478,7 @@ export class WorkerLoop {
     if (!looksLikeRequest(inbox, i)) return
     const queued = socketState.awaitingLease.push(inbox, i, arrivedMs)
     counts[queued ? WAITED_FOR_LEADER : DROPPED_LEADER_QUEUE_FULL]!++
-    if (queued && looksLikeConnect(inbox, i)) socketState.mayHaveQueuedConnectRequests = true
+    if (queued && looksLikeConnect(inbox, i)) socketState.mayHaveConnects = true
   }
 
   /**
@@ -492,8 +489,8 @@ export class WorkerLoop {
     this.dropTimedOutRequests(socketState)
     const { packetHandler } = this.options
     const { awaitingLease, socket } = socketState
-    if (!socketState.mayHaveQueuedConnectRequests || !packetHandler.hasConnectionIdKey) return
-    socketState.mayHaveQueuedConnectRequests = false
+    if (!socketState.mayHaveConnects || !packetHandler.hasConnectionIdKey) return
+    socketState.mayHaveConnects = false
     if (socket.outbox.queuedCount > 0) this.sendIfLeaseHeld(socketState, socket.inbox)
     awaitingLease.removeWhere((slot) => {
       if (!packetHandler.canServeAsConnectRequest(awaitingLease.queuedDatagrams, slot)) return false
@@ -544,14 +541,14 @@ export class WorkerLoop {
    * which is null if they are still queued.
    */
   private sendIfLeaseHeld(socketState: SocketState, inbox: Inbox | null): boolean {
-    const { replicaStatus, counts, packetHandler } = this.options
+    const { servingState, counts, packetHandler } = this.options
     const { outbox } = socketState.socket
     const now = this.options.now()
     // Send only while the read lease is valid. Responses to multicast requests also require that this replica
     // has been the leader since this iteration began.
     if (
-      replicaStatus.canRespondAfterCommit(now) &&
-      !(socketState.isMulticast && replicaStatus.leaderSinceMs(now) > this.nowMs)
+      servingState.canRespondAfterCommit(now) &&
+      !(socketState.isMulticast && servingState.leaderSinceMs(now) > this.nowMs)
     ) {
       this.sendOutboxAndCount(socketState.socket)
       return true
@@ -586,26 +583,26 @@ export class WorkerLoop {
    * Makes the queued swarm changes and peer expiry refreshes visible to the replica thread. Wakes that thread
    * if there are swarm changes or the refresh ring is half full.
    */
-  private publishRingsToReplicaThread(): void {
-    const { changeRing, peerRefreshRing, replicaStatus } = this.options
+  private publishRings(): void {
+    const { changeRing, peerRefreshRing, servingState } = this.options
     this.options.packetHandler.forwarded?.queue.publish()
     peerRefreshRing.publishToConsumer()
-    if (changeRing.tail !== this.publishedChangeRingTail) {
-      this.publishedChangeRingTail = changeRing.tail
+    if (changeRing.tail !== this.publishedTail) {
+      this.publishedTail = changeRing.tail
       changeRing.publishToConsumer()
-      replicaStatus.wakeReplicaThread()
+      servingState.wakeReplicaThread()
     } else if (
       peerRefreshRing.freeWordCount(peerRefreshRing.words.length >> 1) <
       peerRefreshRing.words.length >> 1
     )
-      replicaStatus.wakeReplicaThread()
+      servingState.wakeReplicaThread()
   }
 
   private reloadSettingsAndCounters(now: number): void {
     const { counts, packetHandler, sockets } = this.options
     this.lastSettingsReloadMs = now
     packetHandler.reloadSettings()
-    this.options.senderFilter?.reloadDenyListAndDecayTopTalkers(now)
+    this.options.senderFilter?.runUpkeep(now)
     let drops = 0
     let errors = 0
     for (const socket of sockets) {

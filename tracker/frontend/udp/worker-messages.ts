@@ -39,7 +39,7 @@ export type UdpWorkerConfig = {
   readonly seed: number
   readonly limits: WorkerLimits
   readonly store: StoreBuffers
-  readonly replicaStatus: SharedArrayBuffer
+  readonly servingState: SharedArrayBuffer
   readonly changeRingBuffers: FrontEndRingBuffers
   readonly forwardQueue: ForwardQueueBuffers | null
   readonly counters: SharedArrayBuffer

@@ -76,7 +76,7 @@ function createWorkerLoop(
     changeRing.tail,
     proxied === null ? 0 : PROXY_ROUTE_WORDS,
   )
-  const replicaStatus = new SharedReplicaState(config.replicaStatus)
+  const servingState = new SharedReplicaState(config.servingState)
   const packetHandler = new PacketHandler({
     store,
     announcer: new Announcer(store, config.seed),
@@ -85,7 +85,7 @@ function createWorkerLoop(
     peerRefreshRing,
     pendingCommits,
     counts,
-    lonelyPeers: new LonelyPeerIntervals(replicaStatus, config.seed),
+    lonelyPeers: new LonelyPeerIntervals(servingState, config.seed),
     seed: ~config.seed,
     maxResponseBytes: limits.maxResponseBytes,
     requestTimeoutMs: limits.requestTimeoutMs,
@@ -99,7 +99,7 @@ function createWorkerLoop(
     changeRing,
     peerRefreshRing,
     commitResultRing,
-    replicaStatus,
+    servingState,
     counts,
     coalescer,
     senderFilter,
@@ -127,7 +127,7 @@ const createForwardedRequests = (
  */
 function createShutdownCheck(config: UdpWorkerConfig): () => boolean {
   const stop = new Int32Array(config.stopFlag)
-  const control = new SharedReplicaState(config.replicaStatus)
+  const control = new SharedReplicaState(config.servingState)
   return () => Atomics.load(stop, 0) !== 0 || control.state === STOPPING
 }
 
@@ -147,14 +147,14 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
   let endMs = Infinity
   for (;;) {
     const busy = loop.runIteration()
-    if (loop.shouldYieldToReplicaThread) sleep(YIELD_TO_REPLICA_MICROSECONDS)
+    if (loop.shouldYield) sleep(YIELD_TO_REPLICA_MICROSECONDS)
     if (busy) continue
     if (isStopping()) {
       endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
       if (loop.hasNoPendingAnnounces || monotonicMs() >= endMs) break
     }
     const now = monotonicMs()
-    const microseconds = loop.datagramsInLastIteration > 0 ? coalescer.nextDelayMicroseconds(now) : 0
+    const microseconds = loop.lastDatagramCount > 0 ? coalescer.nextDelayMicroseconds(now) : 0
     if (microseconds > 0) {
       // Sleeping to collect more datagrams also delays the responses to committed announces. In return, the
       // replica thread need not wake this worker.
@@ -175,7 +175,7 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
       coalescer.recordSleep(monotonicMs() - from)
     }
     outcomes.setFrontEndSleeping(false)
-    loop.pollAllSocketsNextIteration()
+    loop.scheduleFullPoll()
   }
   for (const socket of all) socket.close()
 }
@@ -189,7 +189,7 @@ async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
   const loop = createWorkerLoop(config, sockets, proxied, outcomes, new WakeupCoalescer(0))
   const isStopping = createShutdownCheck(config)
   const run = () => {
-    loop.pollAllSocketsNextIteration()
+    loop.scheduleFullPoll()
     while (loop.runIteration());
   }
   for (const socket of all) socket.setReadableCallback(run)

@@ -28,7 +28,7 @@ const WS_SHARE_OF_FLOOD_THRESHOLD = 1 / 8
 
 export type WebOptions = {
   readonly store: StoreBuffers
-  readonly replicaStatus: SharedArrayBuffer
+  readonly servingState: SharedArrayBuffer
   readonly changeRingBuffers: FrontEndRingBuffers
   /** Message port to the replica thread, for relaying to other members. */
   readonly replicaRelayPort: MessagePort
@@ -68,7 +68,7 @@ export async function startWebFrontEnd(options: WebOptions): Promise<WebFrontEnd
 class FrontEnd implements WebFrontEnd {
   private readonly counts = createWebCounts()
   private readonly registry = new PeerRegistry()
-  private readonly replicaStatus: SharedReplicaState
+  private readonly servingState: SharedReplicaState
   private readonly tracker: WebTracker
   private readonly sockets: WebSockets
   private readonly replicaRelayPort: MessagePort
@@ -80,7 +80,7 @@ class FrontEnd implements WebFrontEnd {
   constructor(options: WebOptions, localMember: { readonly id: number; readonly incarnation: number }) {
     const { replicaRelayPort } = options
     const { counts, registry } = this
-    this.replicaStatus = new SharedReplicaState(options.replicaStatus)
+    this.servingState = new SharedReplicaState(options.servingState)
     this.replicaRelayPort = replicaRelayPort
     this.requestTimeoutMs = options.requestTimeoutMs
     this.tracker = new WebTracker({
@@ -89,7 +89,7 @@ class FrontEnd implements WebFrontEnd {
       counts,
       registry,
       shardProxy: options.shards && this.createShardProxy(options.shards),
-      replicaStatus: this.replicaStatus,
+      servingState: this.servingState,
       store: new Store(options.store),
       sendToReplica: (to, body) => replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage),
       floodChangesPerSecond: (options.floodThreshold ?? 0) * WS_SHARE_OF_FLOOD_THRESHOLD,
@@ -109,9 +109,7 @@ class FrontEnd implements WebFrontEnd {
       if (message.kind === 'reach') this.tracker.setReachableMembers(message.reachableMemberIds)
       else if (message.kind === 'relay') this.tracker.handleRelayedSignal(message.body)
     })
-    this.sweeper = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () =>
-      this.runChecksAndReportIfInUse(),
-    )
+    this.sweeper = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () => this.runChecks())
     this.peerRefreshTimer = setInterval(() => {
       this.tracker.refreshPeers(monotonicMs())
       this.scheduleChangeFlush()
@@ -138,7 +136,7 @@ class FrontEnd implements WebFrontEnd {
     this.sockets.upgrade(socket, handshake, rest, share)
   }
 
-  private runChecksAndReportIfInUse(): boolean {
+  private runChecks(): boolean {
     const nowMs = monotonicMs()
     this.sockets.runPeriodicChecks(nowMs)
     this.tracker.runPeriodicChecks(nowMs)
@@ -155,12 +153,12 @@ class FrontEnd implements WebFrontEnd {
 
   private readonly flushChangesToReplica = (): void => {
     this.isChangeFlushScheduled = false
-    this.tracker.pendingChanges.publishToReplicaThread(this.replicaStatus)
-    this.tracker.pendingChanges.watchCommitResults(this.respondToFinishedCommits)
+    this.tracker.pendingChanges.publishToReplicaThread(this.servingState)
+    this.tracker.pendingChanges.watchCommitResults(this.respondAfterCommits)
   }
 
-  private readonly respondToFinishedCommits = (): boolean => {
-    const needsRetry = this.tracker.respondToFinishedCommits()
+  private readonly respondAfterCommits = (): boolean => {
+    const needsRetry = this.tracker.respondAfterCommits()
     this.scheduleChangeFlush()
     return needsRetry
   }
@@ -179,7 +177,7 @@ class FrontEnd implements WebFrontEnd {
     const nowMs = monotonicMs()
     // Without a leader the removal of this replica's peers cannot be committed, so do not wait for it. They
     // expire instead.
-    const until = this.replicaStatus.canServeReads(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
+    const until = this.servingState.canServeReads(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
     this.tracker.stop(nowMs)
     this.flushChangesToReplica()
     await this.sockets.stop('this tracker replica is stopping; reconnect to another one')

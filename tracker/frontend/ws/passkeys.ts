@@ -70,7 +70,7 @@ export class WebPasskeys {
     return AUTH_FAILURE_MESSAGES[
       authenticator.passkeyMode === PASSKEYS_OFF
         ? AUTH_ACCEPTED
-        : authenticator.authResultAfterAnnounceCommit(words, at, known)
+        : authenticator.resultAfterCommit(words, at, known)
     ]!
   }
 }

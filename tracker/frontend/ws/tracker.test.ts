@@ -49,11 +49,11 @@ class Fixture {
   constructor(t: TestContext, options: LocalReplicaOptions = {}, maxAwaitingLeader = 2) {
     this.replica = new LocalReplica(options)
     t.after(() => this.replica.stop())
-    const { store, sharedState: replicaStatus, changeRingBuffers } = this.replica
+    const { store, sharedState: servingState, changeRingBuffers } = this.replica
     const { counts, registry } = this
     this.tracker = new WebTracker({
       store,
-      replicaStatus,
+      servingState,
       changeRingBuffers,
       counts,
       registry,
@@ -83,7 +83,7 @@ class Fixture {
   commitPeerChangesAndRespondToClients(): void {
     this.tracker.pendingChanges.publishToReplicaThread(this.replica.sharedState)
     this.replica.applyQueuedChanges()
-    this.tracker.respondToFinishedCommits()
+    this.tracker.respondAfterCommits()
   }
 
   /** Advances cluster time and runs the front end's periodic tasks. */

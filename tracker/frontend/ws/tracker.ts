@@ -1,7 +1,7 @@
 // The WebTorrent tracker protocol: announces, offers, answers and scrapes, from message to response. A change
 // to the swarm table gets its response once it is committed or has failed. Offers go to other peers of the
 // swarm, either on this replica or through a relay to another. This module has no sockets or timers; the
-// front end calls `respondToFinishedCommits`, `runPeriodicChecks` and `refreshPeers`.
+// front end calls `respondAfterCommits`, `runPeriodicChecks` and `refreshPeers`.
 
 import {
   announceReply,
@@ -67,7 +67,7 @@ const MAX_RESPONSE_BUILD_ATTEMPTS = 16
 
 export type WebTrackerOptions = {
   readonly store: Store
-  readonly replicaStatus: SharedReplicaState
+  readonly servingState: SharedReplicaState
   readonly changeRingBuffers: FrontEndRingBuffers
   readonly counts: WebCounts
   readonly registry: PeerRegistry
@@ -121,7 +121,7 @@ export class WebTracker {
   private requestsAwaitingLeader: WaitingRequest[] = []
   /** Peers whose sockets have closed and that may still be in the table. */
   private departedPeers: DepartedPeer[] = []
-  private commitsAwaitingResponseRetry: number[] = []
+  private commitsToRetry: number[] = []
   private reachableMembers: ReadonlySet<number> = new Set()
   private lastRefreshQueuedMs = Number.NEGATIVE_INFINITY
   private readonly waitingOfferSizeBudget = new WaitingOfferSizeBudget()
@@ -167,10 +167,10 @@ export class WebTracker {
 
   /** Handles a parsed message, which may come from a client of another shard's replica. */
   handleRequest(client: Client, request: WebRequest, nowMs: number, arrivedAtMs: number): void {
-    const { replicaStatus, counts, maxAwaitingLeader, shardProxy } = this.options
+    const { servingState, counts, maxAwaitingLeader, shardProxy } = this.options
     this.nowMs = nowMs
     this.handOverMovedPeers()
-    if (this.stopping || replicaStatus.state === STOPPING)
+    if (this.stopping || servingState.state === STOPPING)
       this.sendFailure(client, request, 'tracker is stopping')
     else if (nowMs - arrivedAtMs > this.options.requestTimeoutMs) {
       counts.expired++
@@ -178,7 +178,7 @@ export class WebTracker {
     } else if (request.kind !== 'scrape' && shardProxy?.tryProxy(client, request, arrivedAtMs) === true)
       return
     else if (
-      replicaStatus.canServeReads(nowMs) ||
+      servingState.canServeReads(nowMs) ||
       (request.kind === 'scrape' && shardProxy?.isSharded === true)
     )
       this.serveRequest(client, request, nowMs)
@@ -345,7 +345,7 @@ export class WebTracker {
     request: Announce | null,
     nowMs: number,
   ): boolean {
-    const { replicaStatus, counts } = this.options
+    const { servingState, counts } = this.options
     const offers = request === null || isLeave ? NO_OFFERS : request.offers
     const change: PendingPeerChange = {
       client,
@@ -357,7 +357,7 @@ export class WebTracker {
       timedOut: false,
       responseAttempts: 0,
     }
-    if (!replicaStatus.diskFull && this.pendingChanges.tryAddChange(this.changeRecord, change)) {
+    if (!servingState.diskFull && this.pendingChanges.tryAddChange(this.changeRecord, change)) {
       counts.pending++
       // Drop the WebRTC offers if too many are already waiting. The client's next announce brings new ones.
       if (!this.waitingOfferSizeBudget.tryReserve(offers)) {
@@ -367,12 +367,12 @@ export class WebTracker {
       return true
     }
     if (client === null) return false
-    if (replicaStatus.diskFull) counts.refusedFullDisk++
+    if (servingState.diskFull) counts.refusedFullDisk++
     else counts.pendingFull++
     this.sendAnnounceFailure(
       client,
       infoHashAndPeerId,
-      replicaStatus.diskFull ? CANNOT_STORE : 'tracker is busy',
+      servingState.diskFull ? CANNOT_STORE : 'tracker is busy',
     )
     if (isLeave) this.departedPeers.push({ infoHashAndPeerId })
     return false
@@ -511,12 +511,12 @@ export class WebTracker {
    * Responds to every announce that has been committed or has failed. Returns true if some must be retried in
    * the next iteration.
    */
-  respondToFinishedCommits(): boolean {
-    const retries = this.commitsAwaitingResponseRetry
-    this.commitsAwaitingResponseRetry = []
+  respondAfterCommits(): boolean {
+    const retries = this.commitsToRetry
+    this.commitsToRetry = []
     for (const sequence of retries) this.onCommitResult(sequence, APPLIED)
     this.pendingChanges.handleCommitResults(this.onCommitResult)
-    return this.commitsAwaitingResponseRetry.length > 0
+    return this.commitsToRetry.length > 0
   }
 
   private readonly onCommitResult = (sequence: number, outcome: number): void => {
@@ -574,7 +574,7 @@ export class WebTracker {
         this.sendAnnounceFailure(client, infoHashAndPeerId, reason)
       }
     } else if (++change.responseAttempts < MAX_RESPONSE_BUILD_ATTEMPTS) {
-      this.commitsAwaitingResponseRetry.push(sequence)
+      this.commitsToRetry.push(sequence)
       return false
     } else this.sendAnnounceFailure(client, infoHashAndPeerId, 'tracker is busy')
     return true
@@ -588,10 +588,10 @@ export class WebTracker {
     this.nowMs = nowMs
     this.passkeys.reloadCredentials()
     this.admission?.reloadPeerLimit()
-    const { replicaStatus, counts, requestTimeoutMs, shardProxy } = this.options
+    const { servingState, counts, requestTimeoutMs, shardProxy } = this.options
     this.handOverMovedPeers()
     shardProxy?.runPeriodicChecks(nowMs)
-    if (replicaStatus.canServeReads(nowMs)) this.lastLeaseMs = nowMs
+    if (servingState.canServeReads(nowMs)) this.lastLeaseMs = nowMs
     else if (nowMs - this.lastLeaseMs > requestTimeoutMs)
       shardProxy?.closeRemoteClients('its replica has no leader')
     while (
@@ -603,7 +603,7 @@ export class WebTracker {
       counts.waitingTimedOut++
       this.rejectUnservedRequest(client, request, 'tracker has no leader now')
     }
-    if (this.requestsAwaitingLeader.length > 0 && replicaStatus.canServeReads(nowMs))
+    if (this.requestsAwaitingLeader.length > 0 && servingState.canServeReads(nowMs))
       for (const { client, request, sinceMs } of this.requestsAwaitingLeader.splice(0)) {
         this.waitingOfferSizeBudget.release(offersOf(request))
         if (!client.isClosed) this.handleRequest(client, request, nowMs, sinceMs)
@@ -625,8 +625,8 @@ export class WebTracker {
    * every 8 seconds, which tells the cluster that this replica still holds its sockets (socket-owners.ts).
    */
   refreshPeers(nowMs: number): void {
-    const { replicaStatus, registry, store } = this.options
-    if (registry.size === 0 || this.stopping || !replicaStatus.canServeReads(nowMs)) return
+    const { servingState, registry, store } = this.options
+    if (registry.size === 0 || this.stopping || !servingState.canServeReads(nowMs)) return
     const refreshAfterMs = store.settings.intervalMaxSeconds * 500
     for (const peer of registry.nextPeersRoundRobin(Math.ceil(registry.size / PEER_REFRESH_CYCLE_SECONDS))) {
       const { infoHashAndPeerId, announcedState, lastAnnouncingClient } = peer
@@ -653,7 +653,7 @@ export class WebTracker {
       else if (refreshWord !== 0) this.queuePeerExpiryRefresh(refreshWord, nowMs)
     }
     this.peerRefreshRing.publishToConsumer()
-    replicaStatus.wakeReplicaThread()
+    servingState.wakeReplicaThread()
   }
 
   private storeMissingPeerAgain(peer: WebPeer, nowMs: number): void {
@@ -686,7 +686,7 @@ export class WebTracker {
   }
 
   private get intervalSeconds(): number {
-    return Math.min(this.options.replicaStatus.intervalSeconds, MAX_ANNOUNCE_INTERVAL_SECONDS)
+    return Math.min(this.options.servingState.intervalSeconds, MAX_ANNOUNCE_INTERVAL_SECONDS)
   }
 
   private sendFailure(client: Client, request: WebRequest, reason: string): void {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeNeighbor, encodeNeighbor, type NeighborMessage } from '@skep/wire/tracker/neighbor.ts'
-import { deriveSidecarEncryptionKey } from './encryption.ts'
+import { deriveSidecarKey } from './encryption.ts'
 
 const CLUSTER_ID = 'c1'.repeat(16)
 const SIDECAR_ANNOUNCEMENT: NeighborMessage = {
@@ -13,11 +13,11 @@ const SIDECAR_ANNOUNCEMENT: NeighborMessage = {
   seenSessions: ['00'.repeat(8), 'ff'.repeat(8)],
 }
 const [OLD_KEY, NEW_KEY, OTHER_KEY] = ['a', 'b', 'c'].map((letter) =>
-  deriveSidecarEncryptionKey(letter.repeat(64)),
+  deriveSidecarKey(letter.repeat(64)),
 ) as [
-  ReturnType<typeof deriveSidecarEncryptionKey>,
-  ReturnType<typeof deriveSidecarEncryptionKey>,
-  ReturnType<typeof deriveSidecarEncryptionKey>,
+  ReturnType<typeof deriveSidecarKey>,
+  ReturnType<typeof deriveSidecarKey>,
+  ReturnType<typeof deriveSidecarKey>,
 ]
 
 test('any valid key decrypts an announcement, and other keys and clusters do not', () => {

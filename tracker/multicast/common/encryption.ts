@@ -7,7 +7,7 @@ import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
 const CIPHER = 'aes-256-gcm'
 const GCM_AUTH_TAG_BYTES = 16
 
-export function deriveSidecarEncryptionKey(networkKey: string): SealingKey {
+export function deriveSidecarKey(networkKey: string): SealingKey {
   const derive = (label: string, bytes: number): Buffer =>
     Buffer.from(hkdfSync('sha256', networkKey, '', label, bytes))
   const key = derive('skep multicast key v1', 32)

@@ -25,7 +25,7 @@ const INTERFACE_POLL_INTERVAL_MS = 2000
  */
 export function listMulticastInterfaces(names: readonly string[]): NetworkInterface[] {
   const all = networkInterfaces()
-  const wanted = names.length > 0 ? names : [defaultRouteInterfaceName()].filter((name) => name !== null)
+  const wanted = names.length > 0 ? names : [defaultInterface()].filter((name) => name !== null)
   return [...new Set(wanted)].flatMap((name) => {
     const found = all[name]
     if (found === undefined) return []
@@ -43,7 +43,7 @@ export function listMulticastInterfaces(names: readonly string[]): NetworkInterf
  * Returns the interface of the IPv4 or else the IPv6 default route. Returns null if there is none or /proc is
  * unavailable.
  */
-function defaultRouteInterfaceName(): string | null {
+function defaultInterface(): string | null {
   try {
     return (
       parseIpv4DefaultInterface(readFileSync('/proc/net/route', 'latin1')) ??

@@ -17,7 +17,7 @@ const createSidecar = (name: string) => {
   const core = new NeighborTable(() => (++lastSessionNumber).toString(16).padStart(16, '0'))
   const message = (nowMs: number): NeighborMessage => ({
     neighbor: neighborNamed(name),
-    ...core.nextReplayProtectionFields(nowMs),
+    ...core.nextReplayFields(nowMs),
   })
   const known = (nowMs: number): string[] => core.liveNeighbors(nowMs).map((item) => item.name)
   return { core, announcement: message, known }

@@ -48,7 +48,7 @@ export class NeighborTable {
   }
 
   /** Returns the replay protection fields of this sidecar's next message: session IDs and a counter. */
-  nextReplayProtectionFields(nowMs: number): Pick<NeighborMessage, 'session' | 'counter' | 'seenSessions'> {
+  nextReplayFields(nowMs: number): Pick<NeighborMessage, 'session' | 'counter' | 'seenSessions'> {
     if (nowMs - this.ownSessionStartedAtMs >= SESSION_LIFETIME_MS) {
       this.previousOwnSessionId = this.ownSessionId
       this.ownSessionId = this.createSessionId()

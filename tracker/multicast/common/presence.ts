@@ -31,7 +31,7 @@ export type ClusterMessageBuilderOptions = {
 export class ClusterMessageBuilder {
   private readonly options: ClusterMessageBuilderOptions
   private readonly neighborTable = new NeighborTable(() => randomBytes(SESSION_ID_BYTES).toString('hex'))
-  private readonly cachedResponseByIpFamily: {
+  private readonly cachedResponses: {
     readonly state: ReplicaState
     readonly encodedAtMs: number
     readonly bytes: Uint8Array
@@ -44,14 +44,14 @@ export class ClusterMessageBuilder {
   /**
    * Returns the announcement for other sidecars, or null if the replica's state or the key is not known yet.
    */
-  encodeSidecarAnnouncement(nowMs: number): Uint8Array | null {
+  encodeAnnouncement(nowMs: number): Uint8Array | null {
     const { state, encryptionKeys } = this.options
     const [key] = encryptionKeys()
     const own = this.localReplicaEndpoints()
     if (own === null || key === undefined) return null
     return encodeNeighbor(state()!.clusterId, key, {
       neighbor: own,
-      ...this.neighborTable.nextReplayProtectionFields(nowMs),
+      ...this.neighborTable.nextReplayFields(nowMs),
     })
   }
 
@@ -59,7 +59,7 @@ export class ClusterMessageBuilder {
    * Handles another sidecar's announcement. Returns true if this sidecar should announce itself soon, because
    * the sender may not know it yet.
    */
-  receiveSidecarAnnouncement(bytes: Uint8Array, nowMs: number): boolean {
+  receiveAnnouncement(bytes: Uint8Array, nowMs: number): boolean {
     const { eventCounts, state, encryptionKeys, onOtherClusterSeen } = this.options
     const decoded = decodeNeighbor(bytes, state()?.clusterId ?? '', encryptionKeys())
     if (decoded.kind === 'message') {
@@ -81,14 +81,14 @@ export class ClusterMessageBuilder {
     const state = this.options.state()
     const own = this.localReplicaEndpoints()
     if (state === null || own === null) return null
-    const cached = this.cachedResponseByIpFamily[Number(v6)]
+    const cached = this.cachedResponses[Number(v6)]
     if (cached?.state === state && nowMs - cached.encodedAtMs < DISCOVERY_RESPONSE_CACHE_MS)
       return cached.bytes
     const others = this.neighborTable.liveNeighbors(nowMs).filter(({ name }) => name !== state.name)
     const { clusterId: cluster, name: leader, shortMemberId: leaderId, memberNames } = state
     const announceList = announceTiersOf([own, ...others], v6)
     const bytes = encodeDiscovered(0, { announceList, cluster, leader, leaderId, members: memberNames })
-    this.cachedResponseByIpFamily[Number(v6)] = { state, encodedAtMs: nowMs, bytes }
+    this.cachedResponses[Number(v6)] = { state, encodedAtMs: nowMs, bytes }
     return bytes
   }
 
@@ -96,13 +96,13 @@ export class ClusterMessageBuilder {
     const state = this.options.state()
     if (state === null) return null
     const { name, udpPort, httpPort } = state
-    const addresses = replicaAddressesOnInterface(state, this.options.networkInterface)
+    const addresses = replicaAddressesOn(state, this.options.networkInterface)
     return { name, addresses, udpPort, httpPort }
   }
 }
 
 /** Returns the link's addresses on which the replica listens, excluding IPv6 link-local ones. */
-const replicaAddressesOnInterface = ({ listenAddresses }: ReplicaState, link: NetworkInterface): string[] =>
+const replicaAddressesOn = ({ listenAddresses }: ReplicaState, link: NetworkInterface): string[] =>
   link.addresses
     .map(({ address }) => address)
     .filter((item) => !item.startsWith('fe80:'))

@@ -49,9 +49,9 @@ type PendingRequest = {
 
 export class LoopbackProxy {
   /** Pending requests by upstream transaction ID. */
-  private readonly pendingByUpstreamTransactionId = new Map<number, PendingRequest>()
+  private readonly pendingByUpstreamId = new Map<number, PendingRequest>()
   /** Upstream transaction IDs by client and client transaction ID, to detect retransmissions. */
-  private readonly upstreamIdByClientTransaction = new Map<string, number>()
+  private readonly upstreamIds = new Map<string, number>()
   private connectionId: { readonly value: bigint; readonly atMs: number } | null = null
   private pendingConnect: {
     readonly transactionId: number
@@ -70,7 +70,7 @@ export class LoopbackProxy {
   }
 
   get pendingRequestCount(): number {
-    return this.pendingByUpstreamTransactionId.size
+    return this.pendingByUpstreamId.size
   }
 
   /**
@@ -79,9 +79,9 @@ export class LoopbackProxy {
    */
   resetUpstream(nowMs: number): OutgoingDatagram[] {
     this.connectionId = this.pendingConnect = null
-    this.upstreamSilentSinceMs = this.pendingByUpstreamTransactionId.size > 0 ? nowMs : null
-    for (const request of this.pendingByUpstreamTransactionId.values()) request.lastSentAtMs = null
-    return this.pendingByUpstreamTransactionId.size > 0 ? this.sendUpstreamConnect(nowMs) : []
+    this.upstreamSilentSinceMs = this.pendingByUpstreamId.size > 0 ? nowMs : null
+    for (const request of this.pendingByUpstreamId.values()) request.lastSentAtMs = null
+    return this.pendingByUpstreamId.size > 0 ? this.sendUpstreamConnect(nowMs) : []
   }
 
   /** Handles a local client's BEP 15 request, and returns the datagrams to send. */
@@ -104,15 +104,14 @@ export class LoopbackProxy {
     }
     if (action !== ANNOUNCE && action !== SCRAPE) return []
     const key = `${clientAddress} ${transactionId}`
-    const before = this.upstreamIdByClientTransaction.get(key)
-    if (before !== undefined)
-      return this.retransmit(before, this.pendingByUpstreamTransactionId.get(before)!, nowMs)
-    if (this.pendingByUpstreamTransactionId.size >= MAX_PENDING_REQUESTS) {
+    const before = this.upstreamIds.get(key)
+    if (before !== undefined) return this.retransmit(before, this.pendingByUpstreamId.get(before)!, nowMs)
+    if (this.pendingByUpstreamId.size >= MAX_PENDING_REQUESTS) {
       this.droppedRequestCount++
       return []
     }
     let upstreamId = this.randomTransactionId()
-    while (this.pendingByUpstreamTransactionId.has(upstreamId)) upstreamId = this.randomTransactionId()
+    while (this.pendingByUpstreamId.has(upstreamId)) upstreamId = this.randomTransactionId()
     const pendingRequest: PendingRequest = {
       clientAddress,
       transactionId,
@@ -121,8 +120,8 @@ export class LoopbackProxy {
       lastSentAtMs: null,
       sendAttemptCount: 0,
     }
-    this.pendingByUpstreamTransactionId.set(upstreamId, pendingRequest)
-    this.upstreamIdByClientTransaction.set(key, upstreamId)
+    this.pendingByUpstreamId.set(upstreamId, pendingRequest)
+    this.upstreamIds.set(key, upstreamId)
     this.upstreamSilentSinceMs ??= nowMs
     return this.forwardToUpstream(upstreamId, pendingRequest, nowMs)
   }
@@ -137,15 +136,15 @@ export class LoopbackProxy {
       if (this.pendingConnect?.transactionId !== transaction || response.length < CONNECT_BYTES) return []
       this.pendingConnect = null
       this.connectionId = { value: view.getBigUint64(8), atMs: nowMs }
-      return Array.from(this.pendingByUpstreamTransactionId).flatMap(([upstreamId, request]) =>
+      return Array.from(this.pendingByUpstreamId).flatMap(([upstreamId, request]) =>
         request.lastSentAtMs === null ? this.forwardToUpstream(upstreamId, request, nowMs) : [],
       )
     }
-    const request = this.pendingByUpstreamTransactionId.get(transaction)
+    const request = this.pendingByUpstreamId.get(transaction)
     if (request === undefined || request.sendAttemptCount === 0) return []
     if (action !== ERROR && action !== dataViewOf(request.bytes).getUint32(8)) return []
     this.removePendingRequest(transaction, request)
-    this.upstreamSilentSinceMs = this.pendingByUpstreamTransactionId.size > 0 ? nowMs : null
+    this.upstreamSilentSinceMs = this.pendingByUpstreamId.size > 0 ? nowMs : null
     const bytes = response.slice()
     dataViewOf(bytes).setUint32(4, request.transactionId)
     return [{ destinationClientAddress: request.clientAddress, bytes }]
@@ -159,21 +158,20 @@ export class LoopbackProxy {
       nowMs - this.pendingConnect.atMs >= retryDelayMs(this.pendingConnect.sendAttemptCount)
     )
       sent.push(...this.sendUpstreamConnect(nowMs))
-    for (const [upstreamId, request] of this.pendingByUpstreamTransactionId)
+    for (const [upstreamId, request] of this.pendingByUpstreamId)
       if (nowMs - request.receivedAtMs > REQUEST_TIMEOUT_MS) this.removePendingRequest(upstreamId, request)
       else if (
         request.lastSentAtMs !== null &&
         nowMs - request.lastSentAtMs >= retryDelayMs(request.sendAttemptCount)
       )
         sent.push(...this.retransmit(upstreamId, request, nowMs))
-    if (this.pendingByUpstreamTransactionId.size === 0)
-      this.pendingConnect = this.upstreamSilentSinceMs = null
+    if (this.pendingByUpstreamId.size === 0) this.pendingConnect = this.upstreamSilentSinceMs = null
     return sent
   }
 
   private removePendingRequest(upstreamId: number, request: PendingRequest): void {
-    this.pendingByUpstreamTransactionId.delete(upstreamId)
-    this.upstreamIdByClientTransaction.delete(`${request.clientAddress} ${request.transactionId}`)
+    this.pendingByUpstreamId.delete(upstreamId)
+    this.upstreamIds.delete(`${request.clientAddress} ${request.transactionId}`)
   }
 
   /** Retransmits a request. The timeout may be due to an expired connection ID, so that is renewed first. */

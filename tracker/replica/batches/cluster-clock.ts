@@ -7,7 +7,7 @@ const MAX_ADVANCE_PER_ENTRY_MS = 2000
 
 export class ClusterClock {
   private clusterTimeMs: number
-  private localTimeAtLastAdvanceMs: number
+  private advancedAtMs: number
 
   /**
    * `timeMs` is the applied cluster time when this leader took over, and `nowMs` its local clock at that
@@ -15,16 +15,15 @@ export class ClusterClock {
    */
   constructor(timeMs: number, nowMs: number) {
     this.clusterTimeMs = timeMs
-    this.localTimeAtLastAdvanceMs = nowMs
+    this.advancedAtMs = nowMs
   }
 
   /** Returns the cluster time for an entry proposed now, in whole milliseconds. */
   advanceClusterTime(nowMs: number): number {
-    const elapsedMs = Math.floor(nowMs - this.localTimeAtLastAdvanceMs)
+    const elapsedMs = Math.floor(nowMs - this.advancedAtMs)
     if (elapsedMs <= 0) return this.clusterTimeMs
     // Time beyond the maximum step is discarded, not carried over.
-    this.localTimeAtLastAdvanceMs =
-      elapsedMs > MAX_ADVANCE_PER_ENTRY_MS ? nowMs : this.localTimeAtLastAdvanceMs + elapsedMs
+    this.advancedAtMs = elapsedMs > MAX_ADVANCE_PER_ENTRY_MS ? nowMs : this.advancedAtMs + elapsedMs
     this.clusterTimeMs += Math.min(elapsedMs, MAX_ADVANCE_PER_ENTRY_MS)
     return this.clusterTimeMs
   }

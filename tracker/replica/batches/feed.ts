@@ -42,7 +42,7 @@ export interface ChangeFeed<T> {
    */
   dropUnbatchedChanges(beforeMs: number): number
   /** Tells the front ends the queued outcomes of their changes: applied, rejected or unknown. */
-  notifyFrontEndsOfOutcomes(): void
+  notifyFrontEnds(): void
   /**
    * Encodes a log entry from the cluster time `timeMs` and the encoded batches in `sections`. An entry
    * without batches only advances the cluster time.

@@ -16,7 +16,7 @@ test('a member reports a duplicate process if the log has a batch with its ID fr
     sendBatch: () => true,
     resendAfterMs: 1000,
     requestTimeoutMs: 3500,
-    onOwnIdUsedByOtherProcess: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
+    onDuplicateProcess: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
   })
   forward.onBatchApplied(1, 4, 7) // a batch from this member's previous start
   forward.onBatchApplied(2, 9, 1) // a batch from another member
@@ -44,7 +44,7 @@ for (const isRelaxed of [false, true])
       sendBatch: (_leader, _number, batch) => sent.push(JSON.parse(Buffer.from(batch).toString()).values) > 0,
       resendAfterMs: 1000,
       requestTimeoutMs: 3500,
-      onOwnIdUsedByOtherProcess: () => {},
+      onDuplicateProcess: () => {},
     })
     forwarder.setLeader(1, 2)
     feed.submitValues(7)

@@ -37,7 +37,7 @@ export type BatchForwarderOptions<T> = {
    * Called if the log contains a batch with this member's ID that neither this process nor an earlier one
    * created. Another process must be running from a copy of the data directory.
    */
-  readonly onOwnIdUsedByOtherProcess: (incarnation: number, number: number) => void
+  readonly onDuplicateProcess: (incarnation: number, number: number) => void
 }
 
 export class BatchForwarder<T> {
@@ -65,11 +65,11 @@ export class BatchForwarder<T> {
     if (term === this.leaderTerm && leader === this.leaderId) return
     this.leaderTerm = term
     this.leaderId = leader
-    this.scheduleResendOfAllBatches()
+    this.scheduleResend()
   }
 
   /** Schedules all unresolved batches for resending, because they may have been lost. */
-  scheduleResendOfAllBatches(): void {
+  scheduleResend(): void {
     this.lastSentBatchNumber = null
     this.sendRetryAtMs = Number.NEGATIVE_INFINITY
   }
@@ -96,7 +96,7 @@ export class BatchForwarder<T> {
   unresolvedBatches(nowMs: number): { number: number; encodedBatch: Uint8Array }[] {
     this.timeOutChanges(nowMs)
     const last = this.options.feed.lastAppliedBatch(this.options.memberId)
-    this.reportBatchIfFromOtherProcess(last.incarnation, last.number)
+    this.checkBatchOrigin(last.incarnation, last.number)
     return this.inFlightBatches
       .unappliedBatches(last)
       .map(({ number, content }) => ({ number, encodedBatch: content.encodedBatch }))
@@ -114,7 +114,7 @@ export class BatchForwarder<T> {
       inFlightBatches.inFlightCount > 0 &&
       nowMs >= this.lastSentAtMs + this.options.resendAfterMs
     )
-      this.scheduleResendOfAllBatches()
+      this.scheduleResend()
     if (this.hasUnsentBatch && inFlightBatches.inFlightCount > 0)
       for (const b of this.unresolvedBatches(nowMs))
         if (this.lastSentBatchNumber === null || isLaterBatchNumber(b.number, this.lastSentBatchNumber)) {
@@ -193,26 +193,26 @@ export class BatchForwarder<T> {
       this.options.feed.reportOutcome(content.content, 'refused')
     if (this.lastSentBatchNumber !== null && !isLaterBatchNumber(number, this.lastSentBatchNumber))
       this.lastSentBatchNumber = (number - 1) | 0
-    this.options.feed.notifyFrontEndsOfOutcomes()
+    this.options.feed.notifyFrontEnds()
   }
 
   /** Called when the state machine has applied a batch and reported the outcome of its changes. */
   onBatchApplied(member: number, incarnation: number, number: number): void {
     if (member !== this.options.memberId) return
-    this.reportBatchIfFromOtherProcess(incarnation, number)
+    this.checkBatchOrigin(incarnation, number)
     this.inFlightBatches.takeAppliedBatches(incarnation, number)
   }
 
   /**
-   * Calls `onOwnIdUsedByOtherProcess` unless this process or an earlier start of this member created the
+   * Calls `onDuplicateProcess` unless this process or an earlier start of this member created the
    * batch.
    */
-  private reportBatchIfFromOtherProcess(incarnation: number, number: number): void {
+  private checkBatchOrigin(incarnation: number, number: number): void {
     const batch =
       incarnation === this.options.incarnation &&
       isLaterBatchNumber(this.inFlightBatches.nextBatchNumber, number)
     if (incarnation >= this.options.incarnation && !batch)
-      this.options.onOwnIdUsedByOtherProcess(incarnation, number)
+      this.options.onDuplicateProcess(incarnation, number)
   }
 
   /**
@@ -221,10 +221,10 @@ export class BatchForwarder<T> {
    */
   onSnapshotRestored(): void {
     const last = this.options.feed.lastAppliedBatch(this.options.memberId)
-    this.reportBatchIfFromOtherProcess(last.incarnation, last.number)
+    this.checkBatchOrigin(last.incarnation, last.number)
     for (const b of this.inFlightBatches.takeAppliedBatches(last.incarnation, last.number))
       this.options.feed.reportOutcome(b.content.content, 'applied')
-    this.options.feed.notifyFrontEndsOfOutcomes()
+    this.options.feed.notifyFrontEnds()
   }
 
   /** Discards the changes that have waited for `requestTimeoutMs`, and reports their outcome as unknown. */
@@ -238,6 +238,6 @@ export class BatchForwarder<T> {
       if (!feed.acknowledgesBeforeCommit) batch.encodedBatch = feed.encodeEmptyBatch(number)
     }
     const dropped = feed.dropUnbatchedChanges(beforeMs)
-    if (timedOut.length > 0 || dropped > 0) feed.notifyFrontEndsOfOutcomes()
+    if (timedOut.length > 0 || dropped > 0) feed.notifyFrontEnds()
   }
 }

@@ -12,7 +12,7 @@ test('batches of a removed member are not appended after its removal', () => {
   const ledger = new LedgerMachine()
   const feed = new FakeClientFeed(1, 1, ledger)
   const linger = { lingerMs: 2 }
-  const onOwnIdUsedByOtherProcess = (): void => assert.fail('this test must not create a batch')
+  const onDuplicateProcess = (): void => assert.fail('this test must not create a batch')
   const forwarder = new BatchForwarder({
     memberId: 1,
     incarnation: 1,
@@ -21,7 +21,7 @@ test('batches of a removed member are not appended after its removal', () => {
     sendBatch: () => true,
     resendAfterMs: 1000,
     requestTimeoutMs: 3500,
-    onOwnIdUsedByOtherProcess,
+    onDuplicateProcess,
   })
   const leading = new LeaderBatcher({
     memberId: 1,
@@ -62,7 +62,7 @@ test('a follower piggybacks a batch on its append acknowledgement, unless the pe
     linger: { lingerMs: 2 },
     resendAfterMs: 1000,
     requestTimeoutMs: 3500,
-    onOwnIdUsedByOtherProcess: () => {},
+    onDuplicateProcess: () => {},
     sendBatch: () => ++sent > 0,
   })
   const sentAfter = (nowMs: number, piggyback: boolean): number => {

@@ -60,15 +60,15 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   private queuedBatches: MemberBatch[] = []
   private queuedBatchBytes = 0
   private lastProposalBatchCount: 'bootstrap' | number = 0
-  private lastProposalAttemptAtMs = 0
-  private isBootstrapEntryProposed = false
+  private lastAttemptAtMs = 0
+  private isBootstrapProposed = false
   /** Batches that arrived before this leader had applied the entries of earlier terms. */
   private batchesAwaitingLeadership: { term: number; section: MemberBatch }[] = []
   private isLeading = false
   private lastEntryAtMs = Number.NEGATIVE_INFINITY
   private proposalRetryAtMs = Number.NEGATIVE_INFINITY
   /** True while proposals are paused for a leadership transfer. */
-  isPausedForLeaderTransfer = false
+  isPausedForTransfer = false
   private lacksWritableMajority = false
   /** Number of batches that this leader has proposed for other members. */
   proposedRemoteBatchCount = 0
@@ -83,8 +83,8 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     this.expectedBatches = new ExpectedBatches(this.options.term(), (member) => feed.lastAppliedBatch(member))
     this.clearQueuedBatches()
     this.isLeading = true
-    this.isPausedForLeaderTransfer = false
-    this.isBootstrapEntryProposed = false
+    this.isPausedForTransfer = false
+    this.isBootstrapProposed = false
     this.proposalRetryAtMs = Number.NEGATIVE_INFINITY
     // Queue the batches that this member created before it became leader and that are not applied yet.
     for (const { number, encodedBatch } of forwarder.unresolvedBatches(nowMs))
@@ -122,13 +122,13 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   }
 
   nextDueMs(nowMs: number): number {
-    if (this.isPausedForLeaderTransfer || this.lacksWritableMajority || this.options.areProposalsPaused())
+    if (this.isPausedForTransfer || this.lacksWritableMajority || this.options.areProposalsPaused())
       return Number.POSITIVE_INFINITY
     const notBeforeMs = Math.max(this.proposalRetryAtMs, this.commitWaitEndsAtMs)
     if (nowMs < notBeforeMs) return notBeforeMs
     const { feed, linger } = this.options
     if (feed.pendingBootstrapEntry() !== null)
-      return this.isBootstrapEntryProposed ? Number.POSITIVE_INFINITY : nowMs
+      return this.isBootstrapProposed ? Number.POSITIVE_INFINITY : nowMs
     if (this.queuedBatchBytes >= PROPOSE_THRESHOLD_BYTES) return nowMs
     const lingerEndMs =
       this.queuedBatches.length > 0 ? this.lastEntryAtMs + linger.lingerMs : Number.POSITIVE_INFINITY
@@ -142,7 +142,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   nextEntry(nowMs: number): Uint8Array {
     const { feed, forwarder } = this.options
     const first = feed.pendingBootstrapEntry()
-    this.lastProposalAttemptAtMs = nowMs
+    this.lastAttemptAtMs = nowMs
     if (first !== null) {
       this.lastProposalBatchCount = 'bootstrap'
       return first
@@ -167,12 +167,12 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   }
 
   onProposed(appended: boolean): void {
-    this.lastEntryAtMs = this.lastProposalAttemptAtMs
+    this.lastEntryAtMs = this.lastAttemptAtMs
     this.proposalRetryAtMs = appended
       ? Number.NEGATIVE_INFINITY
-      : this.lastProposalAttemptAtMs + DROPPED_PROPOSAL_RETRY_MS
+      : this.lastAttemptAtMs + DROPPED_PROPOSAL_RETRY_MS
     if (this.lastProposalBatchCount === 'bootstrap') {
-      this.isBootstrapEntryProposed = appended
+      this.isBootstrapProposed = appended
       return
     }
     if (!appended) return
@@ -232,7 +232,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     this.lacksWritableMajority = rejecting
     if (!rejecting) return
     this.options.feed.rejectUnbatchedChanges()
-    this.options.feed.notifyFrontEndsOfOutcomes()
+    this.options.feed.notifyFrontEnds()
     const seen = new Set<number>()
     const queued = this.queuedBatches
     this.clearQueuedBatches()

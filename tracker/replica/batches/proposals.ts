@@ -19,7 +19,7 @@ export class PendingProposals {
     readonly isConfChange: boolean
     readonly onOutcome: OutcomeCallback | null
   }[] = []
-  private readonly proposalsAwaitingCommit: PendingProposal[] = []
+  private readonly awaitingCommit: PendingProposal[] = []
 
   /** Records a proposal that the Raft core accepted in `term`, so that its outcome can be reported. */
   recordAccepted(term: number, isConfChange: boolean, onOutcome: OutcomeCallback | null): void {
@@ -43,20 +43,16 @@ export class PendingProposals {
       if (onOutcome === null) continue
       // If the proposed entry is not in this Ready, it was overwritten, but followers may already have it.
       if (found < 0) onOutcome('unknown')
-      else this.proposalsAwaitingCommit.push({ index: entries[found]!.index, term, onOutcome })
+      else this.awaitingCommit.push({ index: entries[found]!.index, term, onOutcome })
     }
     this.proposalsAwaitingIndex = []
-    this.proposalsAwaitingCommit.sort((a, b) => a.index - b.index)
+    this.awaitingCommit.sort((a, b) => a.index - b.index)
   }
 
   /** Reports the outcome of each proposal whose index is at most that of the entry just applied. */
-  resolveUpToAppliedEntry(index: number, term: number): void {
-    for (
-      let w = this.proposalsAwaitingCommit[0];
-      w !== undefined && w.index <= index;
-      w = this.proposalsAwaitingCommit[0]
-    ) {
-      this.proposalsAwaitingCommit.shift()
+  resolveUpTo(index: number, term: number): void {
+    for (let w = this.awaitingCommit[0]; w !== undefined && w.index <= index; w = this.awaitingCommit[0]) {
+      this.awaitingCommit.shift()
       // If an entry of another term is at the proposal's index, the proposal can never commit.
       w.onOutcome(w.index === index && w.term === term ? 'committed' : 'refused')
     }
@@ -64,13 +60,13 @@ export class PendingProposals {
 
   /** Resolves the proposals up to `index` as 'unknown', because a snapshot skipped their entries. */
   resolveAsUnknownUpTo(index: number): void {
-    while (this.proposalsAwaitingCommit[0] !== undefined && this.proposalsAwaitingCommit[0].index <= index)
-      this.proposalsAwaitingCommit.shift()!.onOutcome('unknown')
+    while (this.awaitingCommit[0] !== undefined && this.awaitingCommit[0].index <= index)
+      this.awaitingCommit.shift()!.onOutcome('unknown')
   }
 
   /** Resolves all pending proposals as 'unknown'. */
   resolveAllAsUnknown(): void {
-    for (const w of this.proposalsAwaitingCommit.splice(0)) w.onOutcome('unknown')
+    for (const w of this.awaitingCommit.splice(0)) w.onOutcome('unknown')
     this.proposalsAwaitingIndex = this.proposalsAwaitingIndex.map((u) => {
       u.onOutcome?.('unknown')
       return { ...u, onOutcome: null }

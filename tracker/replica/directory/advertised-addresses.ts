@@ -50,14 +50,14 @@ export class AdvertisedAddresses {
     const others = before.filter((w) => w !== same)
     this.addressesByMember.set(
       advertised.id,
-      this.sortCurrentIncarnationFirst([record, ...others]).slice(0, MAX_ADDRESSES_PER_MEMBER),
+      this.sortCurrentFirst([record, ...others]).slice(0, MAX_ADDRESSES_PER_MEMBER),
     )
     for (const id of this.addressesByMember.keys())
       if (this.addressesByMember.size > MAX_MEMBERS) this.addressesByMember.delete(id)
   }
 
   /** Sorts addresses by the process that sent them: current, unconfirmed, superseded, each newest first. */
-  private sortCurrentIncarnationFirst(incarnations: readonly AdvertisedAddress[]): AdvertisedAddress[] {
+  private sortCurrentFirst(incarnations: readonly AdvertisedAddress[]): AdvertisedAddress[] {
     const rank = (w: AdvertisedAddress): number =>
       ['superseded', 'unconfirmed', 'current'].indexOf(this.incarnationStateOf(w))
     return incarnations.toSorted((a, b) => rank(b) - rank(a) || b.incarnation - a.incarnation)
@@ -82,7 +82,7 @@ export class AdvertisedAddresses {
   /** Returns each member's new addresses: from its confirmed process, then from a usable unconfirmed one. */
   private addressesNotInDirectory(directory: Directory, leader: number, seen: boolean): AdvertisedAddress[] {
     return directory.members.flatMap(({ id, address }) => {
-      const incarnations = this.sortCurrentIncarnationFirst(this.addressesByMember.get(id) ?? [])
+      const incarnations = this.sortCurrentFirst(this.addressesByMember.get(id) ?? [])
       const current = incarnations.find((w) => this.incarnationStateOf(w) === 'current')
       const allowUnconfirmed = leader === 0 || leader === id
       const open = incarnations.find(

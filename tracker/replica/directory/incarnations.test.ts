@@ -209,7 +209,7 @@ test('the recorded process starts of other members survive a restart, and a corr
 
 test('a permanently rejected data directory fails at the next start', () => {
   const incarnations = newRegistry()
-  incarnations.markDataDirectoryRejected('because')
+  incarnations.markRejected('because')
   assert.throws(() => newRegistry(incarnations.encode()), new IncarnationRejected('because'))
 })
 

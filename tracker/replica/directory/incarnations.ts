@@ -105,7 +105,7 @@ export const batchFromOtherProcessMessage = (incarnation: number, number: number
 export class IncarnationRegistry {
   private readonly selfId: number
   readonly ownIncarnation: IncarnationInfo
-  private readonly currentIncarnationByMemberId = new Map<number, KnownIncarnation>()
+  private readonly currentByMember = new Map<number, KnownIncarnation>()
   /**
    * The incarnation (process start) of each member that was admitted last, possibly not yet confirmed by a
    * leader.
@@ -132,12 +132,12 @@ export class IncarnationRegistry {
     this.ownIncarnation = info
     const { known, permanentRejectionReason } = decodeRegistry(stored)
     if (permanentRejectionReason !== '') throw new IncarnationRejected(permanentRejectionReason)
-    for (const k of known) this.currentIncarnationByMemberId.set(k.id, k)
+    for (const k of known) this.currentByMember.set(k.id, k)
   }
 
   /** Returns the record of a member's current incarnation (process start), or null if there is none. */
   knownIncarnationOf(id: number): KnownIncarnation | null {
-    return this.currentIncarnationByMemberId.get(id) ?? null
+    return this.currentByMember.get(id) ?? null
   }
 
   /** Classifies a member's process as current, superseded or not yet confirmed by a leader. */
@@ -146,7 +146,7 @@ export class IncarnationRegistry {
     nonce,
     incarnation,
   }: Pick<AdvertisedAddress, 'id' | 'nonce' | 'incarnation'>): IncarnationState {
-    const current = id === this.selfId ? this.ownIncarnation : this.currentIncarnationByMemberId.get(id)
+    const current = id === this.selfId ? this.ownIncarnation : this.currentByMember.get(id)
     if (current !== undefined && current.nonce === nonce) return 'current'
     if (current !== undefined && incarnation <= current.incarnation) return 'superseded'
     return nonce === undefined ? 'current' : 'unconfirmed'
@@ -171,7 +171,7 @@ export class IncarnationRegistry {
       return rejection
     }
     this.lastAdmittedByMemberId.set(id, info)
-    if (context.isLeader) this.acceptAsCurrentIncarnation(id, info)
+    if (context.isLeader) this.acceptAsCurrent(id, info)
     return null
   }
 
@@ -180,7 +180,7 @@ export class IncarnationRegistry {
     info: IncarnationInfo,
     context: ConnectingMemberContext,
   ): Rejection | null {
-    const known = this.currentIncarnationByMemberId.get(id)
+    const known = this.currentByMember.get(id)
     if (known?.nonce === info.nonce) return null
     const label = `"${context.name}" (member ${id})`
     const staleCopyRejection = (reason: string): Rejection => ({
@@ -213,8 +213,8 @@ export class IncarnationRegistry {
     }
   }
 
-  private acceptAsCurrentIncarnation(id: number, info: IncarnationInfo): void {
-    const known = this.currentIncarnationByMemberId.get(id)
+  private acceptAsCurrent(id: number, info: IncarnationInfo): void {
+    const known = this.currentByMember.get(id)
     if (known?.nonce === info.nonce) return
     this.storeIncarnationRecord({
       id,
@@ -226,10 +226,9 @@ export class IncarnationRegistry {
   }
 
   private storeIncarnationRecord(known: KnownIncarnation): void {
-    this.currentIncarnationByMemberId.set(known.id, known)
-    for (const id of this.currentIncarnationByMemberId.keys())
-      if (this.currentIncarnationByMemberId.size > MAX_RECORDED_MEMBERS)
-        this.currentIncarnationByMemberId.delete(id)
+    this.currentByMember.set(known.id, known)
+    for (const id of this.currentByMember.keys())
+      if (this.currentByMember.size > MAX_RECORDED_MEMBERS) this.currentByMember.delete(id)
   }
 
   /**
@@ -239,7 +238,7 @@ export class IncarnationRegistry {
   onLeadershipChange(isLeader: boolean, isConnected: (id: number, nonce: string) => boolean): void {
     if (isLeader)
       for (const [id, info] of this.lastAdmittedByMemberId)
-        if (isConnected(id, info.nonce)) this.acceptAsCurrentIncarnation(id, info)
+        if (isConnected(id, info.nonce)) this.acceptAsCurrent(id, info)
   }
 
   /**
@@ -248,10 +247,7 @@ export class IncarnationRegistry {
    */
   incarnationsToReport(synced: number): KnownIncarnation[] {
     const { nonce, incarnation } = this.ownIncarnation
-    return [
-      { id: this.selfId, nonce, incarnation, batch: synced },
-      ...this.currentIncarnationByMemberId.values(),
-    ]
+    return [{ id: this.selfId, nonce, incarnation, batch: synced }, ...this.currentByMember.values()]
   }
 
   /**
@@ -266,7 +262,7 @@ export class IncarnationRegistry {
     const byLeader = leader !== null && this.isReportFromRealLeader(reported, leader)
     for (const k of reported) {
       if (k.id === this.selfId) continue
-      const recorded = this.currentIncarnationByMemberId.get(k.id)
+      const recorded = this.currentByMember.get(k.id)
       if (recorded?.nonce === k.nonce) {
         if (k.batch <= recorded.batch) continue
         this.storeIncarnationRecord({ ...recorded, batch: k.batch })
@@ -301,11 +297,11 @@ export class IncarnationRegistry {
   /** Drops the record of a removed member, whose ID is never reused. */
   forgetRemovedMember(id: number): void {
     this.lastAdmittedByMemberId.delete(id)
-    if (this.currentIncarnationByMemberId.delete(id)) this.saveUrgency ||= 'soon'
+    if (this.currentByMember.delete(id)) this.saveUrgency ||= 'soon'
   }
 
   /** Marks this data directory as permanently rejected. `encode` includes the reason from now on. */
-  markDataDirectoryRejected(message: string): void {
+  markRejected(message: string): void {
     this.permanentRejectionReason = message
     this.saveUrgency = 'now'
   }
@@ -326,7 +322,7 @@ export class IncarnationRegistry {
     const stored = {
       v: 1,
       permanentRejectionReason: this.permanentRejectionReason,
-      known: [...this.currentIncarnationByMemberId.values()],
+      known: [...this.currentByMember.values()],
     }
     const text = Buffer.from(JSON.stringify(stored))
     const out = Buffer.alloc(CRC_BYTES + text.length)

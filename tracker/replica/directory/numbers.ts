@@ -12,7 +12,7 @@ export const MAX_MEMBER_NUMBER = 65_535
  * Returns the name's trailing number plus one: 1 for r0, 3 for skep-2. Returns 0 if there is none or it is
  * too large.
  */
-export const memberNumberFromNameSuffix = (name: string): number => {
+export const numberFromName = (name: string): number => {
   const number = Number(/\d+$/.exec(name)?.[0] ?? Number.NaN) + 1
   return number <= MAX_MEMBER_NUMBER ? number : 0
 }
@@ -32,7 +32,7 @@ export const memberNumbersOf = (members: readonly Member[]): ReadonlyMap<number,
   for (const { name, number } of named) if (number !== undefined) numbers.set(name, number)
   const unassigned = named.filter((m) => !numbers.has(m.name))
   for (const { name } of unassigned) {
-    const number = memberNumberFromNameSuffix(name)
+    const number = numberFromName(name)
     if (number > 0 && !isMemberNumberTaken(numbers, number)) numbers.set(name, number)
   }
   for (const { name } of unassigned)

@@ -2,7 +2,7 @@
 // with the member's state: the last leader, and the wait after a restart that protects that leader's lease.
 
 import { MSG_TIMEOUT_NOW, MSG_VOTE } from '@skep/raft/message.ts'
-import { type ElectionTimeoutOptions, ElectionTimer, positionInCampaignOrder } from './election.ts'
+import { campaignRank, type ElectionTimeoutOptions, ElectionTimer } from './election.ts'
 
 const MSG_PRE_VOTE = 17
 
@@ -46,7 +46,7 @@ export class Candidacy {
   }
 
   /** Returns true if a message of this type must be ignored because the member has just restarted. */
-  ignoresMessageSoonAfterRestart(type: number, nowMs: number): boolean {
+  ignoresAfterRestart(type: number, nowMs: number): boolean {
     if (nowMs >= this.noVotingUntilMs) return false
     if (type !== MSG_VOTE && type !== MSG_PRE_VOTE && type !== MSG_TIMEOUT_NOW) return false
     this.ignoredVoteRequests++
@@ -62,7 +62,7 @@ export class Candidacy {
     if (nowMs < this.electionTimer.timeoutEndsAtMs) return this.electionTimer.timeoutEndsAtMs
     const voters = getVoters()
     const { memberId, leaderPriorityOf } = this.options
-    const rank = positionInCampaignOrder({
+    const rank = campaignRank({
       memberId,
       voters,
       lastKnownLeaderId: this.lastKnownLeaderId,

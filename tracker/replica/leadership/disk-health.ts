@@ -6,7 +6,7 @@ import type { ConfState } from '@skep/raft'
 
 export class DiskHealth {
   /** Expiry time of each member's failure report. */
-  private readonly failureReportExpiryByMember = new Map<number, number>()
+  private readonly failingUntilMs = new Map<number, number>()
   private readonly failureReportTtlMs: number
 
   /** A failure report expires after `reportTtlMs` unless it is repeated. */
@@ -16,20 +16,20 @@ export class DiskHealth {
 
   /** Records whether a member reports that its disk writes fail. Returns true if that has changed. */
   recordDiskState(member: number, diskFailing: boolean, nowMs: number): boolean {
-    const wasFailing = this.failureReportExpiryByMember.has(member)
-    if (diskFailing) this.failureReportExpiryByMember.set(member, nowMs + this.failureReportTtlMs)
-    else if (wasFailing) this.failureReportExpiryByMember.delete(member)
+    const wasFailing = this.failingUntilMs.has(member)
+    if (diskFailing) this.failingUntilMs.set(member, nowMs + this.failureReportTtlMs)
+    else if (wasFailing) this.failingUntilMs.delete(member)
     return wasFailing !== diskFailing
   }
 
   canWriteToDisk(member: number, nowMs: number): boolean {
-    const until = this.failureReportExpiryByMember.get(member)
+    const until = this.failingUntilMs.get(member)
     return until === undefined || until < nowMs
   }
 
   /** Returns true if no majority can write to disk, in either half of a joint configuration. */
   lacksWritableMajority(confState: ConfState, nowMs: number): boolean {
-    if (this.failureReportExpiryByMember.size === 0) return false
+    if (this.failingUntilMs.size === 0) return false
     return [confState.voters, confState.votersOutgoing].some((voters) => {
       const ready = voters.filter((id) => this.canWriteToDisk(id, nowMs)).length
       return voters.length > 0 && ready <= Math.floor(voters.length / 2)

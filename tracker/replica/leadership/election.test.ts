@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
 import { DiskHealth } from './disk-health.ts'
-import { ElectionTimer, positionInCampaignOrder } from './election.ts'
+import { campaignRank, ElectionTimer } from './election.ts'
 import { LeadershipTransfer, pickNextLeader } from './transfer.ts'
 
 test('the order and times of election campaigns match the cases in testdata/election.txt', async () => {
@@ -17,7 +17,7 @@ test('the order and times of election campaigns match the cases in testdata/elec
         const lastKnownLeaderId = integerOption(c, 'leader', 0)
         const leaderPriorityOf = (id: number): number => (c.args.includes('all-equal') ? 0 : id)
         const rank = (memberId: number): string =>
-          `${memberId}: ${positionInCampaignOrder({ memberId, voters, lastKnownLeaderId, leaderPriorityOf })}`
+          `${memberId}: ${campaignRank({ memberId, voters, lastKnownLeaderId, leaderPriorityOf })}`
         return integersOption(c, 'of').map(rank).join('\n')
       }
       case 'new':

@@ -17,7 +17,7 @@ export type CampaignOrderInput = {
  * Returns how many voters start an election before this member after the leader fails, or -1 if this member
  * is not a voter.
  */
-export const positionInCampaignOrder = (s: CampaignOrderInput): number => {
+export const campaignRank = (s: CampaignOrderInput): number => {
   const mine = s.leaderPriorityOf(s.memberId)
   if (!s.voters.includes(s.memberId)) return -1
   const others = s.voters.filter((v) => v !== s.memberId && v !== s.lastKnownLeaderId)
@@ -48,7 +48,7 @@ export class ElectionTimer {
   private lastLeaderContactAtMs: number
   private campaignAttempts = 0
   private lastCampaignAtMs = Number.NEGATIVE_INFINITY
-  private campaignPostponedUntilMs = Number.NEGATIVE_INFINITY
+  private postponedUntilMs = Number.NEGATIVE_INFINITY
 
   /** `lastContactMs` is the last time at which a leader was, or may have been, heard. */
   constructor(times: ElectionTimeoutOptions, lastContactMs: number) {
@@ -58,8 +58,8 @@ export class ElectionTimer {
 
   /** Skips the first election timeout, for when no leader's lease can depend on this member. */
   skipInitialTimeout(nowMs: number): void {
-    this.lastLeaderContactAtMs = nowMs - this.timeoutMs - this.extraWaitAfterTimeoutMs
-    this.campaignPostponedUntilMs = nowMs
+    this.lastLeaderContactAtMs = nowMs - this.timeoutMs - this.extraWaitMs
+    this.postponedUntilMs = nowMs
   }
 
   /** True if at most one campaign has started since a leader was heard. */
@@ -71,7 +71,7 @@ export class ElectionTimer {
     return this.timeoutOptions.electionTicks * this.timeoutOptions.tickMs
   }
 
-  private get extraWaitAfterTimeoutMs(): number {
+  private get extraWaitMs(): number {
     return Math.min(CAMPAIGN_DELAY_TICKS * this.timeoutOptions.tickMs, MAX_CAMPAIGN_DELAY_MS)
   }
 
@@ -89,7 +89,7 @@ export class ElectionTimer {
 
   /** Postpones this member's campaign by one tick per voter, because another member is campaigning. */
   postponeCampaign(nowMs: number, voters: number): void {
-    this.campaignPostponedUntilMs = nowMs + voters * this.timeoutOptions.tickMs
+    this.postponedUntilMs = nowMs + voters * this.timeoutOptions.tickMs
   }
 
   /** Returns the time of the next campaign on this member's clock. */
@@ -100,10 +100,10 @@ export class ElectionTimer {
       this.campaignAttempts === 0
         ? rank * Math.min(tickMs, MAX_GAP_BETWEEN_CANDIDATES_MS)
         : (voters + rank) * tickMs
-    const first = this.timeoutEndsAtMs + this.extraWaitAfterTimeoutMs + rankDelayMs
+    const first = this.timeoutEndsAtMs + this.extraWaitMs + rankDelayMs
     const doubled = Math.min(2, Math.floor(this.campaignAttempts / CAMPAIGNS_PER_BACKOFF_STEP))
     const again = this.lastCampaignAtMs + voters * tickMs * 2 ** doubled
-    return Math.max(first, again, this.campaignPostponedUntilMs + rank * tickMs)
+    return Math.max(first, again, this.postponedUntilMs + rank * tickMs)
   }
 
   recordCampaign(nowMs: number): void {

@@ -38,9 +38,9 @@ test('leaving a joint configuration is in progress until the proposal is decided
   const [first, second] = [Promise.withResolvers<string>(), Promise.withResolvers<string>()]
   end.onLeaveJointProposed(first.promise)
   first.resolve('applied')
-  await end.pendingLeaveJointProposal
-  assert.equal(end.pendingLeaveJointProposal, null)
+  await end.pendingProposal
+  assert.equal(end.pendingProposal, null)
   end.onLeaveJointProposed(second.promise)
-  end.forgetLeaveJointProposal()
-  assert.equal(end.pendingLeaveJointProposal, null)
+  end.forgetProposal()
+  assert.equal(end.pendingProposal, null)
 })

@@ -15,7 +15,7 @@ export class LeaveJointGuard {
    * Resolves when this member's proposal to leave the joint configuration has an outcome. Null if there is
    * none in progress.
    */
-  pendingLeaveJointProposal: Promise<void> | null = null
+  pendingProposal: Promise<void> | null = null
   private isJoint = false
   /**
    * The members that may be sent entries just after a joint configuration has ended, until a later entry
@@ -40,14 +40,14 @@ export class LeaveJointGuard {
 
   onLeaveJointProposed(outcome: Promise<unknown>): void {
     const decided: Promise<void> = outcome.then(() => {
-      if (this.pendingLeaveJointProposal === decided) this.pendingLeaveJointProposal = null
+      if (this.pendingProposal === decided) this.pendingProposal = null
     })
-    this.pendingLeaveJointProposal = decided
+    this.pendingProposal = decided
   }
 
   /** Stops waiting for the proposal to leave the joint configuration. Called when leadership changes. */
-  forgetLeaveJointProposal(): void {
-    this.pendingLeaveJointProposal = null
+  forgetProposal(): void {
+    this.pendingProposal = null
   }
 
   /** Records the configuration that resulted from entry `index`. */

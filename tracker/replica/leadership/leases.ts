@@ -93,13 +93,13 @@ export class ReadLeaseTracker {
         leaseDurationMs: this.leaseDurationMs,
       })
     else this.leaseUntilMs = this.grantsFromLeader.untilMs(f.appliedIndex)
-    if (isLeader && f.nowMs < this.leaseUntilMs) this.notifyFollowersOfNewLease()
+    if (isLeader && f.nowMs < this.leaseUntilMs) this.notifyFollowers()
   }
 
   /**
    * Announces a new lease immediately, so that followers can serve without waiting for the next heartbeat.
    */
-  private notifyFollowersOfNewLease(): void {
+  private notifyFollowers(): void {
     for (const id of this.timestampEchoes.echoedTimeMsByMember.keys())
       if (!this.membersToldOfLease.has(id) && this.timestampEchoes.timestampToEchoTo(id) >= 0) {
         this.membersToldOfLease.add(id)

@@ -35,14 +35,14 @@ import {
  */
 export const planMembershipChange = (v: ClusterView): MembershipStep | null => {
   if (!v.isLeader) return null
-  if (isJoint(v.confState)) return planLeavingJointConfiguration(v)
+  if (isJoint(v.confState)) return planLeaveJoint(v)
   // Without a quorum the change could not commit and would only block the next one.
   if (missingQuorumMessage(v, v.confState.voters) !== null) return null
   return (
     planAddressUpdate(v) ??
     planMemberRenumbering(v) ??
     planLostMemberReplacement(v) ??
-    (v.autoPromoteLearners ? (planLearnerPromotion(v) ?? planDemotionToOddVoterCount(v)) : null)
+    (v.autoPromoteLearners ? (planLearnerPromotion(v) ?? planDemotion(v)) : null)
   )
 }
 
@@ -50,7 +50,7 @@ export const planMembershipChange = (v: ClusterView): MembershipStep | null => {
  * Returns the step that ends a joint configuration, or null if Raft ends it automatically. An outgoing leader
  * first transfers leadership to a remaining voter.
  */
-const planLeavingJointConfiguration = (v: ClusterView): MembershipStep | null => {
+const planLeaveJoint = (v: ClusterView): MembershipStep | null => {
   if (v.confState.autoLeave) return null
   if (!isVoter(v, v.selfId)) {
     const to = pickBestLeader(v, v.confState.voters)
@@ -156,7 +156,7 @@ const planLearnerPromotion = (v: ClusterView): MembershipStep | null => {
  * Demotes one of an even number of voters, which tolerates no more failures than one voter fewer. Prefers a
  * dead voter and never picks the leader.
  */
-const planDemotionToOddVoterCount = (v: ClusterView): MembershipStep | null => {
+const planDemotion = (v: ClusterView): MembershipStep | null => {
   const { voters, learners } = v.confState
   if (voters.length % 2 === 1) return null
   const others = sortIdsByMemberName(

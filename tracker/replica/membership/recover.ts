@@ -46,7 +46,7 @@ export const recoverAsSoleMember = async (
   clusterVersion: number,
 ): Promise<ForcedRecoveryReport> => {
   const identity = log.encodedIdentity === null ? null : decodeIdentity(log.encodedIdentity, clusterVersion)
-  const error = reasonRecoveryIsImpossible(log, identity)
+  const error = recoveryObstacle(log, identity)
   if (error !== null || identity === null) return failedRecoveryReport(identity, error ?? '')
   const { confState, directory } = await replayConfiguration(log, core, identity)
   const id = identity.memberId
@@ -58,7 +58,7 @@ export const recoverAsSoleMember = async (
         'from another replica, or delete this data directory and join again',
     )
   const others = memberIdsOf(confState).filter((o) => o !== id)
-  const entries = entriesRemovingOtherMembers(log, confState, id)
+  const entries = removalEntries(log, confState, id)
   const report = describeRecovery(log, identity, confState, directory, others)
   if (!force || entries.length === 0) return report
   const term = report.term + 1
@@ -73,7 +73,7 @@ export const recoverAsSoleMember = async (
   return { ...report, done: true }
 }
 
-const reasonRecoveryIsImpossible = (log: LogStore, identity: Identity | null): string | null => {
+const recoveryObstacle = (log: LogStore, identity: Identity | null): string | null => {
   if (identity === null)
     return 'this data directory does not belong to a cluster, so there is nothing to recover. Set --data-dir to the directory of a surviving replica'
   if (identity.phase !== undefined)
@@ -144,7 +144,7 @@ const replayConfiguration = async (
 }
 
 /** Returns the entries that leave `id` as the only member, as a sequence of individually valid changes. */
-const entriesRemovingOtherMembers = (log: LogStore, c: ConfState, id: number): Entry[] => {
+const removalEntries = (log: LogStore, c: ConfState, id: number): Entry[] => {
   const list: ConfChange['steps'][] = []
   if (c.votersOutgoing.length > 0) list.push([])
   if (!c.voters.includes(id)) list.push([{ type: 'add-voter', id }])

@@ -6,8 +6,8 @@ import { encodeConfChangeContext, type Member } from '../directory/directory.ts'
 import {
   compareNamesNaturally,
   lowestFreeMemberNumber,
-  memberNumberFromNameSuffix,
   memberNumbersOf,
+  numberFromName,
 } from '../directory/numbers.ts'
 import { type ClusterView, isAlive, isVoter, type MembershipStep } from './view.ts'
 
@@ -16,14 +16,14 @@ import { type ClusterView, isAlive, isVoter, type MembershipStep } from './view.
  */
 const MEMBER_NUMBER_RESERVATION_MS = 600_000
 
-export const memberNumberTakenMessage = (number: number, holder: string, name: string): string =>
+export const numberTakenMessage = (number: number, holder: string, name: string): string =>
   `ID ${number} is already used by ${holder}: start ${name} with another --id, or without --id`
 
 /**
  * Returns true if the member was active recently enough to keep its member number (`--id`). One that this
  * leader has never heard from keeps it, because the length of its absence is unknown.
  */
-const isMemberNumberStillReserved = (v: ClusterView, id: number): boolean =>
+const isNumberReserved = (v: ClusterView, id: number): boolean =>
   id === v.selfId ||
   (v.msSinceContact.get(id) ?? 0) <= Math.max(MEMBER_NUMBER_RESERVATION_MS, v.deadAfterSilenceMs)
 
@@ -37,15 +37,11 @@ export const numberForNewMember = (
 ): { readonly number?: number } | string => {
   const now = memberNumbersOf(v.directory.members)
   const others = v.directory.members.filter((m) => m.name !== name)
-  const holder = others.find((m) => now.get(m.id) === desired && isMemberNumberStillReserved(v, m.id))
-  if (desired > 0 && holder !== undefined) return memberNumberTakenMessage(desired, holder.name, name)
+  const holder = others.find((m) => now.get(m.id) === desired && isNumberReserved(v, m.id))
+  if (desired > 0 && holder !== undefined) return numberTakenMessage(desired, holder.name, name)
   const sameName = v.directory.members.find((m) => m.name === name)
   const taken = others.map((m) => now.get(m.id)!)
-  const candidates = [
-    desired,
-    sameName === undefined ? 0 : now.get(sameName.id)!,
-    memberNumberFromNameSuffix(name),
-  ]
+  const candidates = [desired, sameName === undefined ? 0 : now.get(sameName.id)!, numberFromName(name)]
   // If a long-unreachable member holds the requested number, the number is reassigned later, when the new
   // member requests it in its status report.
   return { number: candidates.find((n) => n > 0 && !taken.includes(n)) ?? lowestFreeMemberNumber(taken) }
@@ -56,12 +52,10 @@ export const numberForNewMember = (
  */
 export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => {
   const { members } = v.directory
-  const next = resolveMemberNumberRequests(v, v.desiredNumbers ?? new Map())
+  const next = resolveNumberRequests(v, v.desiredNumbers ?? new Map())
   const updated = members.flatMap((m): Member[] => {
     const number = next.get(m.id)!
-    return number === (m.number ?? memberNumberFromNameSuffix(m.name)) || number === 0
-      ? []
-      : [{ ...m, number }]
+    return number === (m.number ?? numberFromName(m.name)) || number === 0 ? [] : [{ ...m, number }]
   })
   const first = updated[0]
   if (first === undefined) return null
@@ -83,7 +77,7 @@ export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => 
 }
 
 /** Returns each member's number after resolving all requests. Two members may swap numbers. */
-const resolveMemberNumberRequests = (
+const resolveNumberRequests = (
   v: ClusterView,
   desiredNumbers: ReadonlyMap<number, number>,
 ): ReadonlyMap<number, number> => {
@@ -99,7 +93,7 @@ const resolveMemberNumberRequests = (
   // too. Each iteration reverts one more member, so the loop ends.
   const loses = (m: Member): boolean =>
     !stays(m) &&
-    rivals(m).some((o) => (stays(o) ? isMemberNumberStillReserved(v, o.id) : compareNamesNaturally(o, m) < 0))
+    rivals(m).some((o) => (stays(o) ? isNumberReserved(v, o.id) : compareNamesNaturally(o, m) < 0))
   for (let m = members.find(loses); m !== undefined; m = members.find(loses)) next.set(m.id, now.get(m.id)!)
   for (const m of members)
     if (stays(m) && rivals(m).some((o) => !stays(o)))

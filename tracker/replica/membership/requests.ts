@@ -189,7 +189,7 @@ const decidePromote = (v: ClusterView, ids: readonly number[]): MembershipStep =
   return confChangeStep(
     v,
     voters,
-    membersWithLearnerFlagCleared(v, wanted),
+    withoutLearnerFlag(v, wanted),
     replaced,
     `promoted ${formatMemberNames(v, wanted)} to ${singularOrPlural(wanted, 'voter', 'voters')}`,
   )
@@ -253,7 +253,7 @@ const decideRemove = (v: ClusterView, id: number): MembershipStep => {
     return confChangeStep(
       v,
       [...left, successor],
-      membersWithLearnerFlagCleared(v, [successor]),
+      withoutLearnerFlag(v, [successor]),
       [id],
       `${name} is removed, and ${memberDisplayName(v.directory, successor)} replaces it as a voter`,
     )
@@ -287,7 +287,7 @@ const decideLastVoterRemoval = (v: ClusterView, id: number): MembershipStep => {
   return confChangeStep(
     v,
     [successor],
-    membersWithLearnerFlagCleared(v, [successor]),
+    withoutLearnerFlag(v, [successor]),
     [id],
     `${name} is removed, and ${memberDisplayName(v.directory, successor)} replaces it as a voter`,
   )
@@ -363,7 +363,7 @@ const confChangeStep = (
 }
 
 /** Returns the records of members to be promoted, with their permanent-learner flag cleared. */
-const membersWithLearnerFlagCleared = (v: ClusterView, ids: readonly number[]): Member[] =>
+const withoutLearnerFlag = (v: ClusterView, ids: readonly number[]): Member[] =>
   ids
     .map((id) => memberOf(v, id))
     .filter((m) => m.learner === true)

@@ -299,7 +299,7 @@ export class Replica {
       } else if (e.data.byteLength > 0) this.options.machine.apply(e.index, e.term, e.data)
       this.appliedIndex = e.index
       this.appliedTerm = e.term
-      this.proposals.resolveUpToAppliedEntry(e.index, e.term)
+      this.proposals.resolveUpTo(e.index, e.term)
     }
     this.options.machine.onEntriesApplied(this.appliedIndex)
   }

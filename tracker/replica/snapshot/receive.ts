@@ -7,12 +7,12 @@ import type { LogStore, SnapshotRecord, SnapshotWriter } from '../log/log.ts'
 import type { Rejection } from '../transport/frames/frame-body.ts'
 import type { StreamBegin, StreamSink } from '../transport/frames/types.ts'
 import {
-  computeTransferProgress,
   decodeStreamHeader,
   isSameSnapshot,
   NO_DATA_NEEDED_PART_NUMBER,
   SNAPSHOT_PART_BYTES,
   type TransferStatus,
+  transferProgress,
   verifyAndUnpackPart,
 } from './transfer.ts'
 
@@ -84,7 +84,7 @@ export class TransferReceiver {
   private partialSnapshot: IncomingSnapshot | null = null
   private partBufferPool = new BufferPool()
   /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
-  private lastQueuedDiskOperation: Promise<void> = Promise.resolve()
+  private lastDiskOperation: Promise<void> = Promise.resolve()
   receivedSnapshotCount = 0
   receivedBytes = 0
   errorCount = 0
@@ -186,7 +186,7 @@ export class TransferReceiver {
   /** Discards any unfinished snapshot. Resolves when all disk access has ended. */
   async stop(): Promise<void> {
     if (this.partialSnapshot !== null) this.discardSnapshot(this.partialSnapshot)
-    await this.lastQueuedDiskOperation
+    await this.lastDiskOperation
   }
 
   status(nowMs: number): TransferStatus[] {
@@ -201,7 +201,7 @@ export class TransferReceiver {
         state: p.activeStreamToken === null ? 'waiting' : bytes >= record.bytes ? 'finishing' : 'moving',
         bytes,
         totalBytes: record.bytes,
-        ...computeTransferProgress(bytes, record.bytes, p.bytesInCurrentAttempt, p.attemptStartedAtMs, nowMs),
+        ...transferProgress(bytes, record.bytes, p.bytesInCurrentAttempt, p.attemptStartedAtMs, nowMs),
         failedAttemptCount: 0,
         lastError: this.lastError,
       },
@@ -213,12 +213,12 @@ export class TransferReceiver {
     assertOwner: () => void,
     work: () => Promise<void>,
   ): Promise<void> {
-    const done = this.lastQueuedDiskOperation.then(async () => {
+    const done = this.lastDiskOperation.then(async () => {
       assertOwner()
       p.lastActivityAtMs = this.options.now()
       await work()
     })
-    this.lastQueuedDiskOperation = done.catch((error: unknown) => {
+    this.lastDiskOperation = done.catch((error: unknown) => {
       this.errorCount++
       this.lastError = error instanceof Error ? error.message : String(error)
     })
@@ -308,6 +308,6 @@ export class TransferReceiver {
       await p.writer?.abort()
       p.writer = null
     }
-    this.lastQueuedDiskOperation = this.lastQueuedDiskOperation.then(abort).catch(() => {})
+    this.lastDiskOperation = this.lastDiskOperation.then(abort).catch(() => {})
   }
 }

@@ -73,7 +73,7 @@ export class TransferSender {
       return
     }
     this.sendSchedule.schedule(to, named.record, copy)
-    this.releaseRetainedLogEntries(to)
+    this.releaseEntries(to)
     this.logRetentionByMemberId.set(to, {
       release: this.options.retainLogEntriesAfter(named.record.index),
       releaseAtMs: Number.POSITIVE_INFINITY,
@@ -86,7 +86,7 @@ export class TransferSender {
    */
   startDueTransfers(nowMs: number): void {
     for (const [to, pinned] of this.logRetentionByMemberId)
-      if (pinned.releaseAtMs <= nowMs) this.releaseRetainedLogEntries(to)
+      if (pinned.releaseAtMs <= nowMs) this.releaseEntries(to)
     for (const s of this.sendSchedule.startDueTransfers(nowMs)) void this.attemptTransfer(s)
   }
 
@@ -106,7 +106,7 @@ export class TransferSender {
   cancelTransfersExceptTo(members: ReadonlySet<number> | null): void {
     this.sendSchedule.cancelTransfersExceptTo(members)
     for (const to of [...this.logRetentionByMemberId.keys()])
-      if (members === null || !members.has(to)) this.releaseRetainedLogEntries(to)
+      if (members === null || !members.has(to)) this.releaseEntries(to)
   }
 
   status(nowMs: number): TransferStatus[] {
@@ -171,11 +171,11 @@ export class TransferSender {
   }
 
   private reportTransferFailed(to: number): void {
-    this.releaseRetainedLogEntries(to)
+    this.releaseEntries(to)
     this.options.reportResultToRaft(to, false)
   }
 
-  private releaseRetainedLogEntries(to: number): void {
+  private releaseEntries(to: number): void {
     this.logRetentionByMemberId.get(to)?.release()
     this.logRetentionByMemberId.delete(to)
   }

@@ -26,11 +26,11 @@ import {
   writeSnapshotToLog,
 } from './transfer.case.ts'
 import {
-  computeTransferProgress,
   decodeStreamHeader,
   packChunksIntoParts,
   SendSchedule,
   SNAPSHOT_PART_BYTES,
+  transferProgress,
   verifyAndUnpackPart,
 } from './transfer.ts'
 
@@ -348,17 +348,17 @@ test('the entries after a snapshot that is being sent stay in the log, up to a s
 })
 
 test('transferProgress computes the percentage, rate and remaining time', () => {
-  assert.deepEqual(computeTransferProgress(50, 200, 50, 1000, 2000), {
+  assert.deepEqual(transferProgress(50, 200, 50, 1000, 2000), {
     percentDone: 25,
     bytesPerSecond: 50,
     secondsLeft: 3,
   })
-  assert.deepEqual(computeTransferProgress(50, 200, 0, 1000, 1000), {
+  assert.deepEqual(transferProgress(50, 200, 0, 1000, 1000), {
     percentDone: 25,
     bytesPerSecond: 0,
     secondsLeft: null,
   })
-  assert.equal(computeTransferProgress(0, 0, 0, 0, 0).percentDone, 100)
+  assert.equal(transferProgress(0, 0, 0, 0, 0).percentDone, 100)
 })
 
 test('malformed stream headers and snapshot parts yield an error message and never throw', () => {

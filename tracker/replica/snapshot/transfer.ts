@@ -165,7 +165,7 @@ export type TransferStatus = {
  * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `attemptBytes` of
  * them since `sinceMs`.
  */
-export const computeTransferProgress = (
+export const transferProgress = (
   bytes: number,
   totalBytes: number,
   attemptBytes: number,
@@ -321,7 +321,7 @@ export class SendSchedule {
       state: s.state,
       bytes: s.bytes,
       totalBytes: s.record.bytes,
-      ...computeTransferProgress(
+      ...transferProgress(
         s.bytes,
         s.record.bytes,
         s.bytesInCurrentAttempt,

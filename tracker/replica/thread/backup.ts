@@ -25,7 +25,7 @@ type OpenBackup = {
 
 export class BackupStreams {
   private readonly components: ReplicaComponents
-  private readonly openBackupsById = new Map<string, OpenBackup>()
+  private readonly openBackups = new Map<string, OpenBackup>()
 
   constructor(parts: ReplicaComponents) {
     this.components = parts
@@ -37,7 +37,7 @@ export class BackupStreams {
    */
   async startBackup(includeCredentials: boolean): Promise<StartedBackup> {
     this.closeIdleBackups()
-    if (this.openBackupsById.size >= MAX_CONCURRENT_BACKUPS)
+    if (this.openBackups.size >= MAX_CONCURRENT_BACKUPS)
       throw new Error(
         `the maximum of ${MAX_CONCURRENT_BACKUPS} backups is already in progress: try again later`,
       )
@@ -59,13 +59,13 @@ export class BackupStreams {
       ),
     )
     const id = randomUUID()
-    this.openBackupsById.set(id, { fileChunks, unpinSnapshot, lastReadAtMs: monotonicMs() })
+    this.openBackups.set(id, { fileChunks, unpinSnapshot, lastReadAtMs: monotonicMs() })
     return { id, snapshotIndex: record.index, totalBytes: record.bytes }
   }
 
   /** Returns the next chunk, or null at the end. */
   async readNextChunk(id: string): Promise<Uint8Array | null> {
-    const backup = this.openBackupsById.get(id)
+    const backup = this.openBackups.get(id)
     if (backup === undefined) throw new Error('the backup was canceled because the client stopped reading it')
     backup.lastReadAtMs = monotonicMs()
     const { done, value } = await backup.fileChunks.next()
@@ -77,20 +77,20 @@ export class BackupStreams {
 
   /** Ends a backup, so that it no longer delays log compaction. */
   endBackup(id: string): void {
-    const backup = this.openBackupsById.get(id)
-    this.openBackupsById.delete(id)
+    const backup = this.openBackups.get(id)
+    this.openBackups.delete(id)
     backup?.unpinSnapshot()
     void backup?.fileChunks.return(undefined).catch(() => {})
   }
 
   /** Ends backups that have been idle for too long. */
   closeIdleBackups(): void {
-    for (const [id, { lastReadAtMs }] of this.openBackupsById)
+    for (const [id, { lastReadAtMs }] of this.openBackups)
       if (monotonicMs() - lastReadAtMs > BACKUP_IDLE_TIMEOUT_MS) this.endBackup(id)
   }
 
   endAllBackups(): void {
-    for (const id of [...this.openBackupsById.keys()]) this.endBackup(id)
+    for (const id of [...this.openBackups.keys()]) this.endBackup(id)
   }
 }
 

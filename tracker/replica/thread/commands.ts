@@ -41,7 +41,7 @@ export function createCommands(
     publishTorrent: async (record: Int32Array) =>
       refusesChanges(components, shutdown)
         ? 'refused'
-        : changeFeed.publicationQueue.enqueuePublication(record, monotonicMs()),
+        : changeFeed.publicationQueue.enqueue(record, monotonicMs()),
     /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
     async takeSnapshot() {
       const { replica } = member
@@ -112,12 +112,12 @@ const refusesChanges = ({ log, member }: ReplicaComponents, shutdown: ReplicaShu
 
 /** Injects a slow disk or a thread pause. The pause starts only after the command's response is sent. */
 function injectLocalFault(
-  { options, sharedReplicaState, diskDelayInjector }: ReplicaComponents,
+  { options, servingState, diskDelayInjector }: ReplicaComponents,
   fault: InjectedReplicaFault,
 ): boolean {
   if ((options.cluster?.allowFaults ?? options.allowFaults) !== true) return false
   if (fault.kind === 'slow disk') diskDelayInjector.startDelayingWrites(fault.delayMs, fault.durationMs)
-  else if (fault.durationMs > 0) setImmediate(() => sharedReplicaState.blockReplicaThread(fault.durationMs))
+  else if (fault.durationMs > 0) setImmediate(() => servingState.blockReplicaThread(fault.durationMs))
   return true
 }
 

@@ -33,7 +33,7 @@ import { MembershipController } from '../membership/controller.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../snapshot/streams.ts'
 import type { Frame } from '../transport/frames/frame.ts'
-import { addAuditEventToLocalLog } from './changes/audit.ts'
+import { addLocalAuditEvent } from './changes/audit.ts'
 import { type PendingRingBatch, RingFeed } from './changes/feed.ts'
 import { WebSocketRelay } from './changes/websocket-relay.ts'
 import type { ReplicaOptions, ReplicaThreadEvent } from './common/messages.ts'
@@ -57,7 +57,7 @@ export type ReplicaStartupResources = {
   readonly raftCore: Core
   readonly identity: Identity
   /** The members known before the log or a snapshot is applied. */
-  readonly initialMemberDirectory: Directory
+  readonly startDirectory: Directory
   readonly swarmTableBuffers: Store['buffers']
   /** Null for a standalone replica. */
   readonly network: Network | null
@@ -84,8 +84,8 @@ type StateComponents = ReplicaStartupResources & {
   readonly incarnation: number
   readonly keepaliveMs: number
   readonly swarmTable: Store
-  readonly swarmStateMachine: SwarmMachine
-  readonly directoryStateMachine: MembersMachine
+  readonly swarmMachine: SwarmMachine
+  readonly membersMachine: MembersMachine
   readonly roster: MemberRoster
   readonly changeFeed: RingFeed
   readonly statusReports: MemberReports
@@ -100,7 +100,7 @@ export async function createComponents(
   opened: ReplicaStartupResources,
   mainLoopCallbacks: MainLoopCallbacks,
 ) {
-  const { options, log, identity, initialMemberDirectory, network } = opened
+  const { options, log, identity, startDirectory, network } = opened
   const swarmTable = new Store(opened.swarmTableBuffers)
   let wasBootstrapped = false
   const isBootstrapped = (): boolean => {
@@ -108,7 +108,7 @@ export async function createComponents(
     return wasBootstrapped
   }
   // `swarm`, `feed` and `member` refer to each other, but only in callbacks that run after all three exist.
-  const swarmStateMachine = new SwarmMachine(
+  const swarmMachine = new SwarmMachine(
     swarmTable,
     {
       onChangesApplied: (...applied) => changeFeed.onPartApplied(...applied),
@@ -116,22 +116,22 @@ export async function createComponents(
         if (taken) changeFeed.onBatchApplied(from, incarnation)
         member.forwarder.onBatchApplied(from, incarnation, number)
       },
-      onAuditEvent: (note) => addAuditEventToLocalLog(member, note),
+      onAuditEvent: (note) => addLocalAuditEvent(member, note),
     },
-    () => changeFeed.notifyFrontEndsOfOutcomes(),
+    () => changeFeed.notifyFrontEnds(),
     (index) => log.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
   )
-  const directoryStateMachine = new MembersMachine(swarmStateMachine, initialMemberDirectory, (id) => {
-    swarmStateMachine.forgetMember(id)
+  const membersMachine = new MembersMachine(swarmMachine, startDirectory, (id) => {
+    swarmMachine.forgetMember(id)
     incarnations.forgetRemovedMember(id)
   })
-  await restoreSnapshot(log, directoryStateMachine)
+  await restoreSnapshot(log, membersMachine)
   const incarnation = await log.incrementStartCount()
   const incarnations = createIncarnationRegistry(opened, incarnation)
   const executorRings = allocateExecutorRings()
-  const changeFeed = createChangeFeed(opened, executorRings, incarnation, swarmStateMachine, isBootstrapped)
-  const statusReports = createMemberStatusReports(opened, incarnations, () => member)
-  const roster = createMemberRoster(opened, directoryStateMachine, statusReports)
+  const changeFeed = createChangeFeed(opened, executorRings, incarnation, swarmMachine, isBootstrapped)
+  const statusReports = createStatusReports(opened, incarnations, () => member)
+  const roster = createMemberRoster(opened, membersMachine, statusReports)
   const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
   const base = {
     ...opened,
@@ -139,8 +139,8 @@ export async function createComponents(
     incarnation,
     keepaliveMs,
     swarmTable,
-    swarmStateMachine,
-    directoryStateMachine,
+    swarmMachine,
+    membersMachine,
     roster,
     changeFeed,
     statusReports,
@@ -148,14 +148,14 @@ export async function createComponents(
   }
   const parts: MemberComponents = { ...base, ...createRaftMember(base) }
   const { member } = parts
-  const sharedReplicaState = new SharedReplicaState(options.servingStateBuffer)
+  const servingState = new SharedReplicaState(options.servingStateBuffer)
   const webSocketRelay = new WebSocketRelay(options.webSocketRelayPort, network, {
     id: identity.memberId,
     incarnation,
   })
   return {
     ...parts,
-    sharedReplicaState,
+    servingState,
     webSocketRelay,
     membershipController: createMembershipController(parts),
     /** Null for a standalone replica. */
@@ -184,7 +184,7 @@ function createRaftMember(base: StateComponents) {
       core: base.raftCore,
       group: 0,
       id: identity.memberId,
-      machine: base.directoryStateMachine,
+      machine: base.membersMachine,
       feed: base.changeFeed,
       transport: network?.transport ?? NULL_TRANSPORT,
       snapshotTransport: {
@@ -225,7 +225,7 @@ const createShardNetwork = (
         ...options.shardFrontEnds,
         store,
         rings,
-        replicaStatus: new SharedReplicaState(options.servingStateBuffer),
+        servingState: new SharedReplicaState(options.servingStateBuffer),
         transport: network.transport,
         networkKeys: network.networkKeys,
         requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
@@ -268,7 +268,7 @@ const createIncarnationRegistry = (
   return new IncarnationRegistry(identity.memberId, incarnationInfo, log.encodedMemberStarts)
 }
 
-const createMemberStatusReports = (
+const createStatusReports = (
   { options, identity, log, network }: ReplicaStartupResources,
   incarnations: IncarnationRegistry,
   member: () => Member<PendingRingBatch>,
@@ -283,7 +283,7 @@ const createMemberStatusReports = (
       applied: member().replica.appliedIndex,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
       control: options.controlAddress ?? '',
-      agreedUpgradeVersion: agreedUpgradeClusterVersion(options),
+      agreedUpgradeVersion: agreedVersionOf(options),
       number: options.id ?? 0,
       observedAddresses: (network?.changedMemberAddresses() ?? []).slice(0, MAX_ADDRESSES_PER_REPORT),
       incarnations: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
@@ -302,7 +302,7 @@ const createMemberRoster = (
   })
 
 /** Returns the cluster version that this replica agrees to upgrade to, or 0 until it has run long enough. */
-const agreedUpgradeClusterVersion = ({
+const agreedVersionOf = ({
   raiseClusterVersionAfterMs = MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS,
 }: ReplicaOptions): number => (performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0)
 
@@ -314,7 +314,7 @@ function createMembershipController(parts: MemberComponents): MembershipControll
     clusterVersion: () => swarmTable.clusterVersion,
     proposeConfChange: (change) => member.proposeConfChange(change),
     transferLeadership: (to) => {
-      statusReports.announceLeadershipTransfer(member.term, to, monotonicMs())
+      statusReports.announceTransfer(member.term, to, monotonicMs())
       return member.transferLeadership(to, monotonicMs())
     },
     onMembershipChanged: (message) => {
@@ -347,12 +347,12 @@ const createSnapshotTransfers = (
 }
 
 /** Routes network events to the member from now on. */
-export function routeNetworkEventsToMember(parts: ReplicaComponents, network: Network): void {
+export function routeNetworkEvents(parts: ReplicaComponents, network: Network): void {
   const {
     identity,
     incarnations,
     member,
-    directoryStateMachine,
+    membersMachine,
     statusReports,
     snapshotTransfers,
     membershipController,
@@ -361,17 +361,17 @@ export function routeNetworkEventsToMember(parts: ReplicaComponents, network: Ne
   } = parts
   const { replica } = member
   const { lastIndex } = parts.log
-  network.startRoutingEventsToMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
+  network.attachMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
     onFrame: (frame) => {
       if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
       const report = statusReports.storeReportFromFrame(frame)
-      if (report !== null) applyReportedMemberStarts(parts, network, frame, report.incarnations)
+      if (report !== null) mergeIncarnations(parts, network, frame, report.incarnations)
       member.receiveFrame(frame, monotonicMs())
     },
     onReadFinished: () => mainLoopCallbacks.runAndWakeLoop(() => mainLoopCallbacks.onFramesReceived()),
     fillRaftHeaderFields: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
     rejectionForHello: (hello, rival) =>
-      rejectionIfNotMember(directoryStateMachine.directory, replica.confState, replica.appliedIndex, hello) ??
+      rejectionIfNotMember(membersMachine.directory, replica.confState, replica.appliedIndex, hello) ??
       rejectionIfRunningFromCopy(incarnations, replica, hello, rival) ??
       recordVersionAndRejectIfOld(member.peers, swarmTable.clusterVersion, hello),
     onMemberConnected: (id) => {
@@ -397,14 +397,14 @@ export function routeNetworkEventsToMember(parts: ReplicaComponents, network: Ne
     currentLeaderId: () => replica.status.leader,
     onMemberAddressChanged: (message) => parts.emitToMainThread({ kind: 'note', message }),
   })
-  network.setMemberDirectory(directoryStateMachine.directory, identity.memberId)
+  network.setMemberDirectory(membersMachine.directory, identity.memberId)
 }
 
 /**
  * Records the member starts (incarnations) in a status report, and disconnects processes that they supersede.
  * The leader's report is authoritative.
  */
-function applyReportedMemberStarts(
+function mergeIncarnations(
   parts: ReplicaComponents,
   network: Network,
   frame: Frame,
@@ -413,15 +413,15 @@ function applyReportedMemberStarts(
   const { leader, term } = parts.member.replica.status
   const byLeader = frame.from === leader && frame.term === term
   for (const id of parts.incarnations.mergeStatusReport(reported, byLeader ? { id: leader, term } : null))
-    network.transport.closeSupersededConnectionsFrom(id)
+    network.transport.closeSuperseded(id)
 }
 
 function handleConfigurationChange(parts: MemberComponents, confState: ConfState, entry: Entry | null): void {
-  const { network, identity, directoryStateMachine, roster, snapshotTransfers, mainLoopCallbacks } = parts
-  directoryStateMachine.onConfigurationChange(confState, entry)
+  const { network, identity, membersMachine, roster, snapshotTransfers, mainLoopCallbacks } = parts
+  membersMachine.onConfigurationChange(confState, entry)
   roster.recomputeFromDirectory()
   snapshotTransfers?.cancelTransfersExceptTo(new Set(memberIdsOf(confState)))
-  network?.setMemberDirectory(directoryStateMachine.directory, identity.memberId)
+  network?.setMemberDirectory(membersMachine.directory, identity.memberId)
   if (entry !== null && !memberIdsOf(confState).includes(identity.memberId))
     mainLoopCallbacks.onRemovedFromCluster(REMOVED_FROM_CLUSTER_MESSAGE)
 }

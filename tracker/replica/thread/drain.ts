@@ -16,7 +16,7 @@ const TRANSFER_RETRY_INTERVAL_MS = 100
  * times out.
  */
 export async function startOrCancelDrain(parts: ReplicaComponents, on: boolean): Promise<string> {
-  const { statusReports, member, directoryStateMachine } = parts
+  const { statusReports, member, membersMachine } = parts
   statusReports.draining = on
   statusReports.send(monotonicMs(), true)
   if (!on) return 'the drain was canceled, and the replica can become the leader again'
@@ -27,7 +27,7 @@ export async function startOrCancelDrain(parts: ReplicaComponents, on: boolean):
   for (;;) {
     const { isLeader, status } = member.replica
     if (!isLeader && status.leader !== 0)
-      return `${memberDisplayName(directoryStateMachine.directory, status.leader)} is the leader`
+      return `${memberDisplayName(membersMachine.directory, status.leader)} is the leader`
     if (!statusReports.draining) return 'the drain was canceled'
     if (monotonicMs() >= untilMs)
       return isLeader
@@ -46,7 +46,7 @@ export async function transferLeadershipForDrain(parts: ReplicaComponents): Prom
   const { statusReports, member, mainLoopCallbacks } = parts
   const to = pickNextLeaderId(parts)
   if (to === 0) return 'all other voters are unreachable, behind or draining'
-  statusReports.announceLeadershipTransfer(member.term, to, monotonicMs())
+  statusReports.announceTransfer(member.term, to, monotonicMs())
   return await mainLoopCallbacks.runAndWakeLoop(() => member.transferLeadership(to, monotonicMs()))
 }
 

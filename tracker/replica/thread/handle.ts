@@ -132,7 +132,7 @@ export const openReplica = async ({
     ended.resolve()
   })
   const swarmTableBuffers = await opened.promise
-  await keepSwarmTableInHugePages(swarmTableBuffers, ended.promise)
+  await useHugePages(swarmTableBuffers, ended.promise)
   return {
     swarmTableBuffers,
     /** Resolves when the replica first becomes able to serve announces. */
@@ -193,7 +193,7 @@ const createCommandMethods = (remote: Remote, control: SharedReplicaState) => ({
 })
 
 /** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
-async function keepSwarmTableInHugePages(buffers: StoreBuffers, ended: Promise<void>): Promise<void> {
+async function useHugePages(buffers: StoreBuffers, ended: Promise<void>): Promise<void> {
   const native = await import('../../native/huge-pages.ts').catch(() => null)
   const store = new Store(buffers)
   if (native !== null) void ended.then(native.keepInHugePages(() => residentMemoryRanges(store)))

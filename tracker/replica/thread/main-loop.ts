@@ -3,7 +3,7 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import { ShardRoutes } from '../../shard/ring/routes.ts'
-import { retiredTorrentIndexMemory } from '../../swarm/peers/torrent-index.ts'
+import { retiredIndexMemory } from '../../swarm/peers/torrent-index.ts'
 import { monotonicMs, SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
 import { runEventLoop } from '../event-loop.ts'
@@ -15,7 +15,7 @@ import {
   createComponents,
   type ReplicaComponents,
   type ReplicaStartupResources,
-  routeNetworkEventsToMember,
+  routeNetworkEvents,
 } from './components.ts'
 import { transferLeadershipForDrain } from './drain.ts'
 import { createShardController } from './shard.ts'
@@ -39,10 +39,7 @@ const MIN_MEMORY_RELEASE_BYTES = 512 * 1024
  * Runs the member until it is stopped, then shuts down gracefully. Rejects on a Raft panic, a log failure or
  * a bug.
  */
-export async function runMainLoopUntilStopped(
-  opened: ReplicaStartupResources,
-  port: MessagePort,
-): Promise<void> {
+export async function runMainLoop(opened: ReplicaStartupResources, port: MessagePort): Promise<void> {
   let running: MainLoop | null = null
   const sleeper = new Sleeper()
   const parts = await createComponents(opened, {
@@ -52,7 +49,7 @@ export async function runMainLoopUntilStopped(
     onRejectedAsCopy: (message) => running?.onRejectedAsCopy(message),
   })
   running = new MainLoop(parts, sleeper)
-  if (parts.network !== null) routeNetworkEventsToMember(parts, parts.network)
+  if (parts.network !== null) routeNetworkEvents(parts, parts.network)
   await running.run(port)
 }
 
@@ -72,9 +69,9 @@ class MainLoop implements MainLoopState {
   private hasEmittedServingEvent = false
   /** The cluster version stored in the data directory's identity record. */
   private storedClusterVersion: number
-  private releasedIndexMemoryBytes = MIN_MEMORY_RELEASE_BYTES - 1
+  private releasedIndexBytes = MIN_MEMORY_RELEASE_BYTES - 1
   private commitTimeoutCheck: NodeJS.Timeout | undefined
-  private nextMembershipUpkeepAtMs = Number.NEGATIVE_INFINITY
+  private nextUpkeepAtMs = Number.NEGATIVE_INFINITY
 
   constructor(parts: ReplicaComponents, sleeper: Sleeper) {
     this.components = parts
@@ -87,8 +84,7 @@ class MainLoop implements MainLoopState {
 
   async run(port: MessagePort): Promise<void> {
     const { components, shutdown, backups } = this
-    const { member, log, emitToMainThread, swarmTable, incarnations, changeFeed, sharedReplicaState } =
-      components
+    const { member, log, emitToMainThread, swarmTable, incarnations, changeFeed, servingState } = components
     const commands = createCommands(components, backups, shutdown, this)
     // thread.ts handles updates of keys and addresses, because they can arrive before there is a member.
     port.on('message', (command: ReplicaCommand) => {
@@ -111,7 +107,7 @@ class MainLoop implements MainLoopState {
         waitForWork: () =>
           this.sleeper.sleep(
             changeFeed,
-            sharedReplicaState,
+            servingState,
             (nowMs) => this.nextWakeupAtMs(nowMs),
             (nowMs) => member.isAwaitingEarlierCommit(nowMs),
           ),
@@ -119,7 +115,7 @@ class MainLoop implements MainLoopState {
         onWriteError: (error) => {
           this.diskError = error?.message ?? ''
         },
-        shouldExit: () => shutdown.advanceShutdownAndCheckDone(),
+        shouldExit: () => shutdown.advance(),
       },
       this.loopStats,
     ).catch((error: unknown) => this.onLoopError(error))
@@ -137,10 +133,10 @@ class MainLoop implements MainLoopState {
    * first, so that later starts from this data directory fail too.
    */
   private async onLoopError(error: unknown): Promise<never> {
-    const { sharedReplicaState, incarnations, log } = this.components
+    const { servingState, incarnations, log } = this.components
     if (error instanceof IncarnationRejected) {
-      sharedReplicaState.setState(STOPPING)
-      incarnations.markDataDirectoryRejected(error.message)
+      servingState.setState(STOPPING)
+      incarnations.markRejected(error.message)
       await incarnations.save(log)
     }
     throw error
@@ -168,10 +164,10 @@ class MainLoop implements MainLoopState {
     if (snapshotTransfers === null) return
     this.components.network?.reportAddressChanges()
     if (snapshotTransfers.nextDueMs() <= nowMs) snapshotTransfers.startAndExpireTransfers(nowMs)
-    if (nowMs < this.nextMembershipUpkeepAtMs) return
-    this.nextMembershipUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
+    if (nowMs < this.nextUpkeepAtMs) return
+    this.nextUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
     this.components.network?.checkForAddressChanges()
-    void this.components.network?.searchSeedsForLostMembers(nowMs)
+    void this.components.network?.findLostMembers(nowMs)
     this.components.webSocketRelay.reportReachableMembers()
     // Report a member's restart at once, so that all members can detect an old copy of its data directory.
     statusReports.send(nowMs, incarnations.saveUrgency === 'now')
@@ -210,22 +206,21 @@ class MainLoop implements MainLoopState {
 
   /** Writes the lease and serving state that front ends check before responding. */
   publishServingState(): void {
-    const { sharedReplicaState, member, isBootstrapped, emitToMainThread } = this.components
-    sharedReplicaState.setLeadershipPeriod(member.leaseTracker.tenure.leadingSinceMs, member.leaseUntilMs)
-    sharedReplicaState.setLeaseUntil(member.leaseUntilMs)
+    const { servingState, member, isBootstrapped, emitToMainThread } = this.components
+    servingState.setLeadershipPeriod(member.leaseTracker.tenure.leadingSinceMs, member.leaseUntilMs)
+    servingState.setLeaseUntil(member.leaseUntilMs)
     const full = member.lacksWritableMajority || this.diskError !== ''
-    if (sharedReplicaState.diskFull !== full) sharedReplicaState.setDiskFull(full)
+    if (servingState.diskFull !== full) servingState.setDiskFull(full)
     const serving =
       isBootstrapped() &&
       this.shardRoutes.unavailableReason === '' &&
       !this.shutdown.isShuttingDown &&
       member.canServeReads(monotonicMs())
     if (!serving) {
-      if (sharedReplicaState.state === SERVING) sharedReplicaState.setState(WAITING_FOR_LEADER_OR_LEASE)
+      if (servingState.state === SERVING) servingState.setState(WAITING_FOR_LEADER_OR_LEASE)
       return
     }
-    if (sharedReplicaState.state !== STOPPING && sharedReplicaState.state !== SERVING)
-      sharedReplicaState.setState(SERVING)
+    if (servingState.state !== STOPPING && servingState.state !== SERVING) servingState.setState(SERVING)
     if (!this.hasEmittedServingEvent) emitToMainThread({ kind: 'serving' })
     this.hasEmittedServingEvent = true
   }
@@ -236,10 +231,10 @@ class MainLoop implements MainLoopState {
    */
   private async releaseUnusedIndexMemory(): Promise<void> {
     const { swarmTable } = this.components
-    if (retiredTorrentIndexMemory(swarmTable).byteLength <= this.releasedIndexMemoryBytes) return
+    if (retiredIndexMemory(swarmTable).byteLength <= this.releasedIndexBytes) return
     const native = await import('../../native/release-memory.ts').catch(() => null)
-    const zeros = retiredTorrentIndexMemory(swarmTable)
-    this.releasedIndexMemoryBytes = zeros.byteLength
+    const zeros = retiredIndexMemory(swarmTable)
+    this.releasedIndexBytes = zeros.byteLength
     native?.releaseZeroPages(zeros)
   }
 

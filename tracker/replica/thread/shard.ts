@@ -18,11 +18,11 @@ export function createShardController(
   components: ReplicaComponents,
   shutdown: ReplicaShutdown,
 ): ShardController | null {
-  const { options, member, shardNetwork, directoryStateMachine, mainLoopCallbacks } = components
+  const { options, member, shardNetwork, membersMachine, mainLoopCallbacks } = components
   if (shardNetwork === null) return null
-  const members = () => directoryStateMachine.directory.members
+  const members = () => membersMachine.directory.members
   const controller = new ShardController({
-    table: components.swarmStateMachine.tableWriter,
+    table: components.swarmMachine.tableWriter,
     name: options.name,
     controlAddress: options.controlAddress ?? '',
     joinAddresses: options.cluster?.shardJoin ?? [],

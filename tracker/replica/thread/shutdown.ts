@@ -82,7 +82,7 @@ export class ReplicaShutdown {
    * Returns true if a requested shutdown can finish: any leadership transfer has ended and all accepted
    * changes have an outcome, or the deadline has passed. Starts the transfer if needed.
    */
-  advanceShutdownAndCheckDone(): boolean {
+  advance(): boolean {
     const { stopRequest } = this
     const { member, log, changeFeed } = this.components
     if (stopRequest === null) return false
@@ -99,12 +99,12 @@ export class ReplicaShutdown {
 
   async finishShutdown(): Promise<void> {
     const stop = this.stopRequest!
-    const { sharedReplicaState, member, changeFeed, snapshotTransfers, log, emitToMainThread, network } =
+    const { servingState, member, changeFeed, snapshotTransfers, log, emitToMainThread, network } =
       this.components
-    sharedReplicaState.setState(STOPPING)
+    servingState.setState(STOPPING)
     member.replica.proposals.resolveAllAsUnknown()
     changeFeed.rejectUnbatchedChanges()
-    changeFeed.notifyFrontEndsOfOutcomes()
+    changeFeed.notifyFrontEnds()
     this.backups.endAllBackups()
     await snapshotTransfers?.stop()
     this.components.shardNetwork?.close()

@@ -6,7 +6,7 @@ import { monotonicMs, SERVING } from '../../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
 import type { EventLoopStats } from '../event-loop.ts'
 import { nextVersionUpgrade, type VersionUpgrade } from '../membership/cluster-version.ts'
-import { memberNumberTakenMessage } from '../membership/renumber.ts'
+import { numberTakenMessage } from '../membership/renumber.ts'
 import type { ReplicaComponents } from './components.ts'
 
 /** The part of a replica's status that its main loop keeps. */
@@ -21,7 +21,7 @@ export type ReplicaStatus = ReturnType<typeof collectReplicaStatus>
 export type MemberStatus = ReplicaStatus['members'][number]
 
 export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLoopState) => {
-  const { options, log, identity, member, sharedReplicaState, membershipController, changeFeed } = parts
+  const { options, log, identity, member, servingState, membershipController, changeFeed } = parts
   const { diskError, removalReason, loopStats } = loopState
   const { replica } = member
   const nowMs = monotonicMs()
@@ -62,11 +62,11 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     snapshotIndex: log.snapshot?.index ?? 0,
     isTakingSnapshot: replica.snapshots.snapshotInProgress !== null,
     snapshotsTaken: replica.snapshots.snapshotsTakenCount,
-    diskFull: sharedReplicaState.diskFull,
+    diskFull: servingState.diskFull,
     /** The current write error or the error of the last snapshot, or '' if there is none. */
     diskError: diskError || (replica.snapshots.lastError?.message ?? ''),
     /** True while the replica holds a lease and serves announces. */
-    serving: sharedReplicaState.state === SERVING && member.canServeReads(nowMs),
+    serving: servingState.state === SERVING && member.canServeReads(nowMs),
     isRejectingWrites: member.lacksWritableMajority,
     busyLoopIterationCount: replica.processedReadyCount,
     logSyncCount: replica.logWriteCount,
@@ -76,7 +76,7 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     batchedChangeCount: changeFeed.batchedChangeCount,
     incarnation: parts.incarnation,
     /** The cluster's replicated clock in milliseconds, which log entries advance. */
-    clusterTimeMs: parts.swarmStateMachine.timeMs,
+    clusterTimeMs: parts.swarmMachine.timeMs,
     consistency: options.consistency ?? 'committed',
   }
 }
@@ -85,20 +85,20 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
 const describeShortIdConflict = ({
   options,
   identity,
-  directoryStateMachine,
+  membersMachine,
   roster,
 }: ReplicaComponents): string => {
   const number = roster.shortIdOf(identity.memberId)
   const desired = options.id ?? 0
   if (desired === 0 || desired === number) return ''
-  const holder = directoryStateMachine.directory.members.find((m) => roster.shortIdOf(m.id) === desired)
+  const holder = membersMachine.directory.members.find((m) => roster.shortIdOf(m.id) === desired)
   return holder === undefined
     ? ''
-    : `${memberNumberTakenMessage(desired, holder.name, identity.name)}; until then this replica keeps ID ${number}`
+    : `${numberTakenMessage(desired, holder.name, identity.name)}; until then this replica keeps ID ${number}`
 }
 
 const nextClusterVersionUpgrade = (
-  { swarmTable, member, directoryStateMachine, statusReports, identity, keepaliveMs }: ReplicaComponents,
+  { swarmTable, member, membersMachine, statusReports, identity, keepaliveMs }: ReplicaComponents,
   nowMs: number,
 ): VersionUpgrade => {
   const { peers } = member
@@ -120,13 +120,13 @@ const nextClusterVersionUpgrade = (
     swarmTable.clusterVersion,
     own,
     others,
-    directoryStateMachine.directory,
+    membersMachine.directory,
     keepaliveMs * MAX_MISSED_KEEPALIVES,
   )
 }
 
 const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: number) => {
-  const { identity, network, statusReports, roster, directoryStateMachine } = parts
+  const { identity, network, statusReports, roster, membersMachine } = parts
   const { replica, peers } = parts.member
   const { voters, votersOutgoing, learners, learnersNext } = replica.confState
   const { status } = replica
@@ -144,7 +144,7 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
       name: roster.nameOf(id),
       /** The member number shown to users (`--id`), or 0 if it is not known yet. */
       shortMemberId: roster.shortIdOf(id),
-      address: directoryStateMachine.directory.members.find((m) => m.id === id)?.address ?? '',
+      address: membersMachine.directory.members.find((m) => m.id === id)?.address ?? '',
       isVoter: voters.includes(id) || votersOutgoing.includes(id),
       isLocalReplica,
       /**
@@ -173,7 +173,7 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
       controlAddress: report?.control ?? '',
       draining: report?.draining ?? false,
       /** ID of the voter with the same name that this learner replaces, or 0 for none. */
-      replacedVoterId: voterIdReplacedByLearner(parts, id),
+      replacedVoterId: replacedVoterOf(parts, id),
       /** Connection state: connected, connecting, dialing, refused or cut. '' for this replica itself. */
       connectionState: isLocalReplica ? '' : (connection?.state ?? ''),
       connectionDetail: connection?.detail ?? '',
@@ -188,8 +188,8 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
  * Returns the voter with the same name as learner `id`, or 0 if there is none. A joint configuration change
  * swaps the two once the learner has caught up.
  */
-const voterIdReplacedByLearner = (
-  { member, directoryStateMachine: { directory } }: ReplicaComponents,
+const replacedVoterOf = (
+  { member, membersMachine: { directory } }: ReplicaComponents,
   id: number,
 ): number => {
   const { confState } = member.replica

@@ -34,7 +34,7 @@ import type {
   ReplicaThreadEvent,
 } from './common/messages.ts'
 import { Network } from './common/network.ts'
-import { runMainLoopUntilStopped } from './main-loop.ts'
+import { runMainLoop } from './main-loop.ts'
 
 const options = workerData as ReplicaOptions
 const mainThreadPort = parentPort!
@@ -64,8 +64,8 @@ const main = async (): Promise<void> => {
     (identity.bootstrapRecord as BootstrapRecord).limits,
     process.arch === 'x64',
   )
-  const initialMemberDirectory = initialDirectory(identity)
-  await runMainLoopUntilStopped(
+  const startDirectory = initialDirectory(identity)
+  await runMainLoop(
     {
       options,
       emitToMainThread,
@@ -73,7 +73,7 @@ const main = async (): Promise<void> => {
       diskDelayInjector,
       raftCore,
       identity,
-      initialMemberDirectory,
+      startDirectory,
       swarmTableBuffers,
       network,
     },
@@ -87,15 +87,14 @@ const networkKeys = new NetworkKeys(options.cluster?.networkKeys ?? [])
 let seedAddresses = options.cluster?.seedAddresses ?? null
 
 /** Aborted by a stop command during startup. The current step ends and the remaining ones are skipped. */
-const startupAbortController = new AbortController()
+const startupAbort = new AbortController()
 const handleStopOrUpdateCommand = (command: ReplicaCommand): void => {
-  if (command.kind === 'stop') startupAbortController.abort()
+  if (command.kind === 'stop') startupAbort.abort()
   if (command.kind === 'keys') networkKeys.replace(command.keys)
   if (command.kind === 'seedAddresses') seedAddresses = command.seedAddresses
 }
 const throwIfStopped = (): void => {
-  if (startupAbortController.signal.aborted)
-    throw new BootstrapStopped('the replica was stopped during startup')
+  if (startupAbort.signal.aborted) throw new BootstrapStopped('the replica was stopped during startup')
 }
 
 /**
@@ -119,10 +118,9 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     maxClusterVersion: MAX_CLUSTER_VERSION,
     createBootstrapRecord: newBootstrapRecord,
     findIncompatibility: (record) =>
-      findShardMismatch(record as BootstrapRecord) ??
-      findMemoryCapacityError((record as BootstrapRecord).limits),
+      findShardMismatch(record as BootstrapRecord) ?? findCapacityError((record as BootstrapRecord).limits),
     restore: options.restoreFrom
-      ? createRestoreStep(options.restoreFrom, options, log, findMemoryCapacityError, (message) =>
+      ? createRestoreStep(options.restoreFrom, options, log, findCapacityError, (message) =>
           emitToMainThread({ kind: 'warning', message }),
         )
       : null,
@@ -140,7 +138,7 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     )
     await network.transport.listen()
   }
-  startupAbortController.signal.addEventListener('abort', () => bootstrap.stop())
+  startupAbort.signal.addEventListener('abort', () => bootstrap.stop())
   const identity = await bootstrap.run()
   emitToMainThread({ kind: 'note', message: '' })
   return { identity, network }
@@ -171,7 +169,7 @@ const findShardMismatch = ({ shard = 0 }: BootstrapRecord): string | null =>
  * Returns an error message if `--memory` is too small for the cluster's bootstrap limits, or null. All
  * members apply the same entries, so all need that capacity.
  */
-const findMemoryCapacityError = (required: TableLimits): string | null => {
+const findCapacityError = (required: TableLimits): string | null => {
   const available = tableLimitsForMemory(options.memoryBytes, required.details)
   for (const name of ['torrents', 'pages4', 'pages6'] as const)
     if (available[name] < required[name])

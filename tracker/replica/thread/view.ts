@@ -12,7 +12,7 @@ export function buildClusterView(parts: MemberComponents): ClusterView {
   const nowMs = monotonicMs()
   return {
     selfId: identity.memberId,
-    ...viewFromMember(parts.member, parts.directoryStateMachine.directory, nowMs),
+    ...viewFromMember(parts.member, parts.membersMachine.directory, nowMs),
     deadAfterSilenceMs: keepaliveMs * MAX_MISSED_KEEPALIVES,
     maxVoters: options.cluster?.maxVoters ?? 1,
     autoPromoteLearners: options.cluster?.autoPromote ?? false,
@@ -21,7 +21,7 @@ export function buildClusterView(parts: MemberComponents): ClusterView {
     changedMemberAddresses: parts.member.canServeReads(nowMs)
       ? (parts.network?.changedMemberAddresses() ?? [])
       : [],
-    desiredNumbers: requestedShortIdsOf(parts.directoryStateMachine.directory, statusReports),
+    desiredNumbers: requestedShortIdsOf(parts.membersMachine.directory, statusReports),
     controlAddressOf: (id) => statusReports.reportOf(id)?.control ?? '',
   }
 }

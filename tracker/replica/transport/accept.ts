@@ -94,14 +94,13 @@ export class Acceptor {
   private isClosing = false
   /** The networks (IPv4 address or IPv6 /64) of the members' configured addresses. */
   private memberIpNetworks: ReadonlySet<string> = new Set()
-  private readonly authenticatedIpNetworks = new KnownNetworks(MAX_REMEMBERED_IP_NETWORKS)
+  private readonly knownNetworks = new KnownNetworks(MAX_REMEMBERED_IP_NETWORKS)
 
   constructor(options: AcceptOptions) {
     this.options = options
     this.server = createListener({
       networkKeys: options.networkKeys,
-      isKnownNetwork: (network) =>
-        this.memberIpNetworks.has(network) || this.authenticatedIpNetworks.has(network),
+      isKnownNetwork: (network) => this.memberIpNetworks.has(network) || this.knownNetworks.has(network),
       onAuthenticated: (socket) => this.onAuthenticatedSocket(socket),
       onRejected: (from, failure) => this.recordRejection({ from, ...failure }),
     })
@@ -117,7 +116,7 @@ export class Acceptor {
 
   /** Records an address at which a member has authenticated. */
   recordAuthenticatedAddress(address: string): void {
-    if (address !== '') this.authenticatedIpNetworks.add(address)
+    if (address !== '') this.knownNetworks.add(address)
   }
 
   /** Closes all connections accepted from `member`. */
@@ -266,7 +265,7 @@ export class Acceptor {
     const key = `${acceptedHello.from} ${acceptedHello.channel}`
     const last = this.newestByMemberAndChannel.get(key)
     last?.accepted.connection.close('superseded by a newer connection')
-    for (const rival of this.rivalProcessConnectionsOf(acceptedHello))
+    for (const rival of this.rivalConnectionsOf(acceptedHello))
       rival.connection.close('superseded by another incarnation of this member')
     const isNewIncarnation = !CHANNELS.some((c) => {
       const known = this.newestByMemberAndChannel.get(`${acceptedHello.from} ${c}`)?.acceptedHello
@@ -308,7 +307,7 @@ export class Acceptor {
         (hello.incarnation === last.incarnation && hello.dial <= last.dial))
     if (older) return { code: 'superseded', message: 'a newer connection already exists' }
     const nowMs = this.options.now()
-    const rivals = this.rivalProcessConnectionsOf(hello).filter(
+    const rivals = this.rivalConnectionsOf(hello).filter(
       (r) => nowMs - r.connection.lastReceivedAtMs <= this.options.deadAfterSilenceMs,
     )
     const nonce = hello.incarnationInfo?.nonce ?? ''
@@ -323,7 +322,7 @@ export class Acceptor {
   }
 
   /** Returns the connections of other processes that use the same member ID as `hello`. */
-  private rivalProcessConnectionsOf(hello: Hello): AcceptedConnection[] {
+  private rivalConnectionsOf(hello: Hello): AcceptedConnection[] {
     if (hello.incarnationInfo === undefined) return []
     return [...this.acceptedConnections].filter(
       (a) => a.acceptedHello?.from === hello.from && !mayBeSameProcess(a.acceptedHello, hello),

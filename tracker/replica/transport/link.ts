@@ -78,7 +78,7 @@ export class Link {
   /** Number of the current dial attempt. Callbacks of older attempts are ignored. */
   private dialAttemptNumber = 0
   private consecutiveDialFailures = 0
-  private currentInjectedWriteDelayMs = 0
+  private writeDelayMs = 0
   /** An address at which the peer was just seen, or null. It is dialed once. */
   private peerLastSeenAddress: Address | null = null
   /** An alternative address, which every second dial uses. */
@@ -133,7 +133,7 @@ export class Link {
 
   /** Sets the delay of all writes, for fault injection. */
   set injectedWriteDelayMs(ms: number) {
-    this.currentInjectedWriteDelayMs = ms
+    this.writeDelayMs = ms
     if (this.connection !== null) this.connection.injectedWriteDelayMs = ms
   }
 
@@ -206,7 +206,7 @@ export class Link {
           this.failAndScheduleRedial({ wrongKey: false, message: reason })
       },
     })
-    connection.injectedWriteDelayMs = this.currentInjectedWriteDelayMs
+    connection.injectedWriteDelayMs = this.writeDelayMs
     const {
       clusterId,
       id,

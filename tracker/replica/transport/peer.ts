@@ -61,7 +61,7 @@ export class PeerConnections {
   readonly counters = newTrafficCounters()
   readonly outgoingStreams: OutgoingStreams
   private readonly options: PeerOptions
-  private readonly linksByChannel: readonly Link[]
+  private readonly links: readonly Link[]
   private faultExpiryTimer: ReturnType<typeof setTimeout> | undefined
   injectedFault: InjectedNetworkFault | null = null
   rttMs: number | null = null
@@ -73,35 +73,35 @@ export class PeerConnections {
   constructor(peer: Peer, options: PeerOptions) {
     this.peer = peer
     this.options = options
-    this.linksByChannel = CHANNELS.map((channel) => this.createLink(channel))
+    this.links = CHANNELS.map((channel) => this.createLink(channel))
     this.outgoingStreams = new OutgoingStreams(
       options.frameWriter,
       peer.id,
-      () => this.linksByChannel[BULK_CHANNEL]!.connection,
+      () => this.links[BULK_CHANNEL]!.connection,
     )
   }
 
   start(): void {
-    for (const link of this.linksByChannel) link.start()
+    for (const link of this.links) link.start()
   }
 
   /** Redials the member at `host`, from which it has just connected after a restart. */
   redialDownLinksAtHost(host: string): void {
-    for (const link of this.linksByChannel) link.redialAtHostIfDown(host)
+    for (const link of this.links) link.redialAtHostIfDown(host)
   }
 
   /** Sets an alternative address, or clears it with null. */
   setAlternativeAddress(alternativeAddress: Address | null): void {
-    for (const link of this.linksByChannel) link.setAlternativeAddress(alternativeAddress)
+    for (const link of this.links) link.setAlternativeAddress(alternativeAddress)
   }
 
   dialedAddressOf(channel: Channel): Address {
-    return this.linksByChannel[channel]!.currentAddress
+    return this.links[channel]!.currentAddress
   }
 
   /** Returns a channel's remote IP address, or '' if it is down. */
   remoteAddressOf(channel: Channel): string {
-    return this.linksByChannel[channel]!.connection?.socket.remoteAddress ?? ''
+    return this.links[channel]!.connection?.socket.remoteAddress ?? ''
   }
 
   stop(reason: string): void {
@@ -111,7 +111,7 @@ export class PeerConnections {
   }
 
   private stopAllLinks(reason: string): void {
-    for (const link of this.linksByChannel) link.stop(reason)
+    for (const link of this.links) link.stop(reason)
   }
 
   sendRaftMessage(group: number, message: Uint8Array): void {
@@ -126,7 +126,7 @@ export class PeerConnections {
 
   /** Queues a batch. Returns false if it was not accepted. */
   sendBatch(group: number, incarnation: number, number: number, section: Uint8Array): boolean {
-    const connection = this.linksByChannel[APPENDS_CHANNEL]!.connection
+    const connection = this.links[APPENDS_CHANNEL]!.connection
     const prefix = encodeBatchIdAndVerdict(incarnation, number)
     const sent =
       connection !== null &&
@@ -144,7 +144,7 @@ export class PeerConnections {
   }
 
   sendBatchVerdict(group: number, incarnation: number, number: number, verdict: number): void {
-    const connection = this.linksByChannel[APPENDS_CHANNEL]!.connection
+    const connection = this.links[APPENDS_CHANNEL]!.connection
     const body = encodeBatchIdAndVerdict(incarnation, number, verdict)
     if (
       connection === null ||
@@ -162,7 +162,7 @@ export class PeerConnections {
    * dropped.
    */
   sendWebSocketRelay(body: Uint8Array): boolean {
-    const { connection } = this.linksByChannel[BULK_CHANNEL]!
+    const { connection } = this.links[BULK_CHANNEL]!
     const lost = this.injectedFault?.loss !== undefined && this.options.random() < this.injectedFault.loss
     if (lost || connection === null) return false
     if (connection.queuedBytes + body.length > WS_RELAY_SEND_QUEUE_LIMIT_BYTES) return false
@@ -176,14 +176,11 @@ export class PeerConnections {
 
   /** True if the member is connected and supports relay frames. */
   get canSendWebSocketRelay(): boolean {
-    return (
-      this.linksByChannel[BULK_CHANNEL]!.state === 'up' &&
-      this.linksByChannel[CONTROL_CHANNEL]!.state === 'up'
-    )
+    return this.links[BULK_CHANNEL]!.state === 'up' && this.links[CONTROL_CHANNEL]!.state === 'up'
   }
 
   checkLiveness(nowMs: number): void {
-    for (const link of this.linksByChannel) link.checkLiveness(nowMs)
+    for (const link of this.links) link.checkLiveness(nowMs)
   }
 
   setFault(fault: InjectedNetworkFault | null): void {
@@ -193,7 +190,7 @@ export class PeerConnections {
       const inMs = Math.max(0, Math.min(fault.untilMs - this.options.now(), 2 ** 31 - 1))
       this.faultExpiryTimer = setTimeout(() => this.setFault(null), inMs)
     }
-    for (const link of this.linksByChannel) link.injectedWriteDelayMs = fault?.delayMs ?? 0
+    for (const link of this.links) link.injectedWriteDelayMs = fault?.delayMs ?? 0
     const cut = fault?.cut
     if (cut === 'out' || cut === 'both') this.stopAllLinks('blocked by an injected fault')
     else this.start()
@@ -203,7 +200,7 @@ export class PeerConnections {
   status(): PeerStatus {
     const { peer, counters } = this
     const state = this.state()
-    const downLink = this.linksByChannel.find((l) => l.state !== 'up')
+    const downLink = this.links.find((l) => l.state !== 'up')
     const heard = Number.isFinite(this.lastContactAtMs) ? this.options.now() - this.lastContactAtMs : null
     return {
       id: peer.id,
@@ -211,29 +208,29 @@ export class PeerConnections {
       address: formatAddress(peer.address),
       state,
       detail: describeConnectionState(state, downLink),
-      lastError: this.linksByChannel.find((l) => l.lastError !== '')?.lastError ?? '',
+      lastError: this.links.find((l) => l.lastError !== '')?.lastError ?? '',
       rttMs: this.rttMs,
       maxClusterVersion: this.maxClusterVersion,
       msSinceContact: heard,
-      queuedBytes: this.linksByChannel.reduce((sum, l) => sum + (l.connection?.queuedBytes ?? 0), 0),
+      queuedBytes: this.links.reduce((sum, l) => sum + (l.connection?.queuedBytes ?? 0), 0),
       droppedFrames: this.droppedFrames,
       rejectedBatches: this.rejectedBatches,
       ...counters,
-      connectCount: this.linksByChannel.reduce((sum, l) => sum + l.connectCount, 0),
+      connectCount: this.links.reduce((sum, l) => sum + l.connectCount, 0),
     }
   }
 
   private state(): PeerState {
     if (this.injectedFault?.cut !== undefined) return 'cut'
-    const up = this.linksByChannel.filter((l) => l.state === 'up').length
-    if (up === this.linksByChannel.length) return 'connected'
-    if (this.linksByChannel.some((l) => l.state === 'refused')) return 'refused'
+    const up = this.links.filter((l) => l.state === 'up').length
+    if (up === this.links.length) return 'connected'
+    if (this.links.some((l) => l.state === 'refused')) return 'refused'
     return up > 0 ? 'connecting' : 'dialing'
   }
 
   /** Sends a frame that may be dropped. */
   private sendDroppableFrame(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
-    const { connection } = this.linksByChannel[channel]!
+    const { connection } = this.links[channel]!
     const lost = this.injectedFault?.loss !== undefined && this.options.random() < this.injectedFault.loss
     if (
       lost ||

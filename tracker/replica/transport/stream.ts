@@ -17,9 +17,9 @@ import {
   decodeStreamAck,
   decodeStreamBegin,
   decodeStreamChunkOrEnd,
+  encodeChunkId,
   encodeStreamAck,
   encodeStreamBegin,
-  encodeStreamIdAndChunkNumber,
   MAX_STREAM_METADATA_BYTES,
   type Rejection,
   STREAM_STATUS_COMPLETE,
@@ -99,7 +99,7 @@ export class OutgoingStreams {
     const part = async (kind: number, body?: Uint8Array): Promise<void> => {
       if (number < 0) number = await s.firstNeededChunk.promise
       if (s.failure !== null) throw s.failure
-      const prefix = encodeStreamIdAndChunkNumber(stream, kind === STREAM_CHUNK_FRAME ? number++ : number)
+      const prefix = encodeChunkId(stream, kind === STREAM_CHUNK_FRAME ? number++ : number)
       if (
         connection === null ||
         !this.frameWriter.writeWithoutRaftState(connection, kind, this.peerMemberId, body, prefix)
@@ -131,7 +131,7 @@ export class OutgoingStreams {
             STREAM_END_FRAME,
             this.peerMemberId,
             undefined,
-            encodeStreamIdAndChunkNumber(stream, 2 ** 32 - 1),
+            encodeChunkId(stream, 2 ** 32 - 1),
           )
         this.fail(stream, new StreamFailed('aborted by the sender'))
       },

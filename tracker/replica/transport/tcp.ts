@@ -51,7 +51,7 @@ export class TcpTransport implements ClusterTransport {
   private readonly wireClock: WireClock
   private readonly frameWriter: FrameWriter
   private readonly acceptor: Acceptor
-  private readonly connectionsByMemberId = new Map<number, PeerConnections>()
+  private readonly connections = new Map<number, PeerConnections>()
   private readonly rejectionLog = new RejectionLog()
   private clusterIdPrefix: { high: number; low: number }
   private pingTimer: ReturnType<typeof setInterval> | undefined
@@ -73,17 +73,17 @@ export class TcpTransport implements ClusterTransport {
       rejectionLog: this.rejectionLog,
       frameWriter: this.frameWriter,
       now,
-      trafficCountersOf: (member) => this.connectionsByMemberId.get(member)?.counters ?? null,
+      trafficCountersOf: (member) => this.connections.get(member)?.counters ?? null,
       deadAfterSilenceMs: options.keepaliveMs * (options.maxMissedKeepalives + 1),
       rejectionForHello: (hello, rival) => {
-        const cut = this.connectionsByMemberId.get(hello.from)?.injectedFault?.cut
+        const cut = this.connections.get(hello.from)?.injectedFault?.cut
         if (cut === 'in' || cut === 'both')
           return { code: 'injected fault', message: 'blocked by an injected fault' }
         return callbacks.rejectionForHello(hello, rival)
       },
       onMemberStarted: (member, incarnation, from) => {
         callbacks.onMemberStarted(member, incarnation)
-        if (from !== '') this.connectionsByMemberId.get(member)?.redialDownLinksAtHost(from)
+        if (from !== '') this.connections.get(member)?.redialDownLinksAtHost(from)
       },
       onFrame: (frame) => this.handleFrame(frame),
       onReadFinished: () => callbacks.onReadFinished(),
@@ -108,9 +108,8 @@ export class TcpTransport implements ClusterTransport {
     if (this.closed) return
     this.closed = true
     clearInterval(this.pingTimer)
-    for (const connection of this.connectionsByMemberId.values())
-      connection.stop('this replica is shutting down')
-    this.connectionsByMemberId.clear()
+    for (const connection of this.connections.values()) connection.stop('this replica is shutting down')
+    this.connections.clear()
     await this.acceptor.close()
   }
 
@@ -128,51 +127,51 @@ export class TcpTransport implements ClusterTransport {
     const wanted = new Map(
       peers.filter((p) => p.id !== this.frameWriter.localIdentity.id).map((p) => [p.id, p]),
     )
-    for (const [id, connection] of [...this.connectionsByMemberId]) {
+    for (const [id, connection] of [...this.connections]) {
       const peer = wanted.get(id)
       if (peer === undefined) {
         connection.stop('the peer is no longer a member')
-        this.connectionsByMemberId.delete(id)
+        this.connections.delete(id)
         this.acceptor.closeConnectionsFrom(id, 'the peer is no longer a member')
       } else if (isSamePeer(peer, connection.peer)) {
         connection.setAlternativeAddress(peer.alternativeAddress ?? null)
         wanted.delete(id)
       } else {
         connection.stop('the address of the peer has changed')
-        this.connectionsByMemberId.delete(id)
+        this.connections.delete(id)
       }
     }
     for (const peer of wanted.values()) {
       const connection = this.createPeerConnections(peer)
-      this.connectionsByMemberId.set(peer.id, connection)
+      this.connections.set(peer.id, connection)
       connection.start()
     }
   }
 
   send(group: number, to: number, message: Uint8Array): void {
-    this.connectionsByMemberId.get(to)?.sendRaftMessage(group, message)
+    this.connections.get(to)?.sendRaftMessage(group, message)
   }
 
   sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean {
-    return this.connectionsByMemberId.get(to)?.sendBatch(group, incarnation, number, section) ?? false
+    return this.connections.get(to)?.sendBatch(group, incarnation, number, section) ?? false
   }
 
   sendBatchVerdict(group: number, to: number, incarnation: number, number: number, verdict: number): void {
-    this.connectionsByMemberId.get(to)?.sendBatchVerdict(group, incarnation, number, verdict)
+    this.connections.get(to)?.sendBatchVerdict(group, incarnation, number, verdict)
   }
 
   sendKeepalive(group: number, to: number, body?: Uint8Array): void {
-    this.connectionsByMemberId.get(to)?.sendKeepalive(group, body)
+    this.connections.get(to)?.sendKeepalive(group, body)
   }
 
   /** Sends a message to another member's front end. Returns false if it was dropped. */
   sendWebSocketRelay(to: number, body: Uint8Array): boolean {
-    return this.connectionsByMemberId.get(to)?.sendWebSocketRelay(body) ?? false
+    return this.connections.get(to)?.sendWebSocketRelay(body) ?? false
   }
 
   /** Returns the members that relay frames can currently reach. */
   relayReachableMemberIds(): readonly number[] {
-    return [...this.connectionsByMemberId]
+    return [...this.connections]
       .filter(([, connection]) => connection.canSendWebSocketRelay)
       .map(([id]) => id)
   }
@@ -182,7 +181,7 @@ export class TcpTransport implements ClusterTransport {
   }
 
   openStream(group: number, to: number, head: Uint8Array, totalBytes: number): OutgoingStream {
-    const connection = this.connectionsByMemberId.get(to)
+    const connection = this.connections.get(to)
     if (connection === undefined) throw new StreamFailed(`cannot open a stream to the unknown member ${to}`)
     return connection.outgoingStreams.open(group, head, totalBytes)
   }
@@ -192,7 +191,7 @@ export class TcpTransport implements ClusterTransport {
    * member is unknown.
    */
   setFault(member: number, fault: InjectedNetworkFault | null): boolean {
-    const connection = this.connectionsByMemberId.get(member)
+    const connection = this.connections.get(member)
     if (connection === undefined) return false
     connection.setFault(fault)
     if (fault?.cut === 'in' || fault?.cut === 'both')
@@ -204,7 +203,7 @@ export class TcpTransport implements ClusterTransport {
    * Closes a member's incoming connections because the leader has accepted another process with the same
    * member ID. The old process is checked again if it redials.
    */
-  closeSupersededConnectionsFrom(member: number): void {
+  closeSuperseded(member: number): void {
     this.acceptor.closeConnectionsFrom(member, 'superseded by another incarnation of this member')
   }
 
@@ -214,7 +213,7 @@ export class TcpTransport implements ClusterTransport {
   }
 
   status(): readonly PeerStatus[] {
-    return [...this.connectionsByMemberId.values()].map((connection) => connection.status())
+    return [...this.connections.values()].map((connection) => connection.status())
   }
 
   /** Recently rejected connections, incoming and outgoing. */
@@ -235,7 +234,7 @@ export class TcpTransport implements ClusterTransport {
       frame.clusterIdLowWord !== this.clusterIdPrefix.low
     )
       return
-    const connection = this.connectionsByMemberId.get(frame.from)
+    const connection = this.connections.get(frame.from)
     const nowMs = now()
     if (connection !== undefined) {
       connection.lastContactAtMs = nowMs
@@ -255,7 +254,7 @@ export class TcpTransport implements ClusterTransport {
     // After a pause, this process has not yet read the frames that would keep its connections alive, so skip
     // one check.
     if (wasPaused) return
-    for (const connection of this.connectionsByMemberId.values()) connection.checkLiveness(nowMs)
+    for (const connection of this.connections.values()) connection.checkLiveness(nowMs)
     this.acceptor.closeIdle(nowMs)
     this.frameWriter.flush()
   }

@@ -55,7 +55,7 @@ export function startPeriodicBackups(
   let failureCount = 0
 
   /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
-  async function* yieldChunksUntilStopped(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  async function* untilStopped(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     for await (const chunk of chunks) {
       if (!running) throw new Error('the replica is stopping')
       yield chunk
@@ -65,7 +65,7 @@ export function startPeriodicBackups(
     if (!isServing()) return RETRY_WHILE_NOT_SERVING_MS
     const { chunks } = await replica.startBackup(backupCredentials)
     const file = backupFileName(name, Date.now())
-    const sizeBytes = await writeBackup(join(backupDir, file), yieldChunksUntilStopped(chunks))
+    const sizeBytes = await writeBackup(join(backupDir, file), untilStopped(chunks))
     last = { writtenAtMs: Date.now(), sizeBytes }
     for (const old of backupFilesToDelete(await readdir(backupDir), name, file, maxBackupFiles))
       await rm(join(backupDir, old), { force: true })

@@ -60,7 +60,7 @@ export function replicaLaunchPlans(
   shards = 1,
 ): ReplicaLaunchPlan[] {
   const { config, sources, file } = configured
-  assertOptionsFitLocalCluster(configured, shards)
+  assertLocalOptions(configured, shards)
   const host = sources.get('replicaHost') === 'default' ? '127.0.0.1' : config.replicaHost
   const numbers = Array.from({ length: replicas * shards }, (_, i) => i)
   assertNoPortCollisions(config, numbers)
@@ -110,14 +110,14 @@ export function replicaLaunchPlans(
         ...(file === null ? [] : ['--config', file]),
         ...passedThrough
           .filter((key) => shard === 0 || key !== 'restoreFrom')
-          .flatMap((key) => commandLineArgsForOption(key, formatOptionValue(OPTION_TABLE, config, key))),
-        ...Object.entries(own).flatMap(([key, value]) => commandLineArgsForOption(key as ConfigKey, value)),
+          .flatMap((key) => argsForOption(key, formatOptionValue(OPTION_TABLE, config, key))),
+        ...Object.entries(own).flatMap(([key, value]) => argsForOption(key as ConfigKey, value)),
       ],
     }
   })
 }
 
-function assertOptionsFitLocalCluster({ config, sources }: ResolvedTrackerConfig, shards: number): void {
+function assertLocalOptions({ config, sources }: ResolvedTrackerConfig, shards: number): void {
   const flag = shards > 1 ? '--shards' : '--replicas'
   for (const key of [...SINGLE_REPLICA_ONLY_OPTIONS, ...(shards > 1 ? (['peersFile'] as const) : [])])
     if (sources.get(key) !== 'default')
@@ -142,7 +142,7 @@ const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(h
 const portOfReplica = (first: number, i: number): number =>
   first === 0 ? 0 : first + PORT_OFFSET_PER_REPLICA * i
 
-const commandLineArgsForOption = (key: ConfigKey, value: unknown): string[] =>
+const argsForOption = (key: ConfigKey, value: unknown): string[] =>
   value === null ? [] : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
 
 function assertNoPortCollisions(config: TrackerConfig, numbers: readonly number[]): void {

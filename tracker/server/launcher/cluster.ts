@@ -105,7 +105,7 @@ export async function runCluster(
   process.title = 'skep start'
   STANDARD_OUTPUT.onRecovered = (lines, reason) => print(`output lines dropped: ${lines}, ${reason}`)
   const signals = catchSignals()
-  if (signals.startupSignal.aborted) return printStoppedAndReturnOk()
+  if (signals.startupSignal.aborted) return reportStopped()
   print(
     `starting ${plans.length} replicas${shards > 1 ? ` in ${shards} shards` : ''}; they serve requests once they have elected a leader`,
   )
@@ -131,7 +131,7 @@ export async function runCluster(
   print(`${outcome}: stopping all replicas`)
   await Promise.race([localAgent?.stop(), signals.second.catch(() => {})])
   const ends = await stopAllReplicas(children, signals)
-  const bad = children.filter((_, i) => ends[i]!.code !== OK && !replicasWithReportedExit.has(children[i]!))
+  const bad = children.filter((_, i) => ends[i]!.code !== OK && !reportedExits.has(children[i]!))
   for (const child of bad) print(`${child.plan.name} exited with ${formatExit(await child.exited)}`)
   print('stopped')
   return bad.length === 0 ? OK : FAILURE
@@ -166,7 +166,7 @@ async function startReplicas(
   ])
   if (signals.startupSignal.aborted) {
     await stopAllReplicas(children, signals)
-    return printStoppedAndReturnOk()
+    return reportStopped()
   }
   if (failed !== null) {
     const { plan, exitStatus } = failed
@@ -195,13 +195,13 @@ function startClusterAgent(
   )
 }
 
-function printStoppedAndReturnOk(): number {
+function reportStopped(): number {
   print('stopped')
   return OK
 }
 
 /** Replicas that exited on their own and were already reported. */
-const replicasWithReportedExit = new WeakSet<ReplicaProcess>()
+const reportedExits = new WeakSet<ReplicaProcess>()
 
 function spawnReplica(plan: ReplicaLaunchPlan): ReplicaProcess {
   const child = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT_PATH, ...plan.commandLineArgs], {
@@ -244,7 +244,7 @@ const formatExit = ({ code, signal }: ExitStatus): string =>
   signal === null ? `exit code ${code}` : `${signal}`
 
 function describeUnexpectedExit(child: ReplicaProcess, end: ExitStatus): string {
-  replicasWithReportedExit.add(child)
+  reportedExits.add(child)
   const { plan, process: exitedProcess } = child
   const outcome =
     end.signal !== null

@@ -13,7 +13,7 @@ import { snapshotChunksInBackup } from '../../replica/snapshot/backup-file.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
 import { loadTableFromChunks } from '../../swarm/machine/backup-conversion.ts'
-import { computeRestoreDifference, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
+import { type RestoreDifference, restoreDifference } from '../../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { KIND_PUT_PEER, SEEDER_FLAG } from '../../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
@@ -214,7 +214,7 @@ async function diffReplicaTableAgainst({ client }: Replica, expected: Store): Pr
   const chunks = async function* () {
     for await (const { chunk } of client.saveSnapshot({})) yield chunk
   }
-  return computeRestoreDifference([await loadTableFromChunks(snapshotChunksInBackup(chunks()))], expected, 1)
+  return restoreDifference([await loadTableFromChunks(snapshotChunksInBackup(chunks()))], expected, 1)
 }
 
 test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {

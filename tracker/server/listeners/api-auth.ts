@@ -7,7 +7,7 @@ import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { isRoleAtLeast, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { InvalidTokenLimiter } from '../../admin/auth/token-rate-limit.ts'
 import { includesDigest, type TokenAuthenticator, tokenDigestOf } from '../../admin/auth/tokens.ts'
-import { deriveSwarmListingToken } from '../../admin/keys/network-key.ts'
+import { deriveListingToken } from '../../admin/keys/network-key.ts'
 import { addressText } from '../../frontend/http/common/address.ts'
 import { headerValue, type RpcRequest } from '../../frontend/http/common/messages.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
@@ -21,14 +21,14 @@ type NetworkKeySource = {
 export class ApiAuthenticator {
   private readonly tokens: Pick<TokenAuthenticator, 'authenticate'>
   /** Digests of the listing tokens, which may only list swarms. */
-  private swarmListingTokenDigests: readonly Uint8Array[] = []
+  private listingDigests: readonly Uint8Array[] = []
   private readonly invalidTokenLimiter = new InvalidTokenLimiter(monotonicMs, 'the gRPC/Connect API')
 
   /** `tokens` are the control API's tokens. */
   constructor(keys: NetworkKeySource, tokens: Pick<TokenAuthenticator, 'authenticate'>) {
     this.tokens = tokens
     const onChange = (now: readonly string[]): void => {
-      this.swarmListingTokenDigests = now.map((key) => tokenDigestOf(deriveSwarmListingToken(key)))
+      this.listingDigests = now.map((key) => tokenDigestOf(deriveListingToken(key)))
     }
     onChange(keys.keys)
     keys.subscribe(onChange)
@@ -44,7 +44,7 @@ export class ApiAuthenticator {
     // Always check the value both as a control API token and as a listing token, whichever one matches.
     const [token, isListingToken] = [
       this.tokens.authenticate(bearerToken),
-      includesDigest(tokenDigestOf(bearerToken), this.swarmListingTokenDigests),
+      includesDigest(tokenDigestOf(bearerToken), this.listingDigests),
     ]
     if (token !== null) return isRoleAtLeast(token.caller.role, 'operator') ? 'write' : 'read'
     if (isListingToken) return 'read'

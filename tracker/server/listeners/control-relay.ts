@@ -95,11 +95,11 @@ export class ControlRelay {
     // A proxied request counts as remote even if it comes from loopback, because its client may be anywhere.
     const proxied = headerOf(request, 'x-forwarded-for') !== '' || headerOf(request, 'forwarded') !== ''
     if (request.usesTls !== true && (proxied || !LOOPBACK_ADDRESS_PATTERN.test(address)))
-      return permissionDeniedResponse('managing the cluster from another machine requires HTTPS')
+      return permissionDenied('managing the cluster from another machine requires HTTPS')
     const origin = headerOf(request, 'origin')
     const host = headerOf(request, 'host') || headerOf(request, ':authority')
     if (origin !== '' && URL.parse(origin)?.host !== host)
-      return permissionDeniedResponse('cross-origin requests to the control API are not allowed')
+      return permissionDenied('cross-origin requests to the control API are not allowed')
     const authorization = headerOf(request, 'authorization')
     const token = this.options.tokens.authenticate(parseBearerToken(authorization) ?? '')
     if (token === null) {
@@ -112,7 +112,7 @@ export class ControlRelay {
       )
     }
     if (token.caller.name === ROOT_TOKEN_NAME)
-      return permissionDeniedResponse(
+      return permissionDenied(
         'tokens derived from the network key are not accepted here, because they have full access and never expire; create a personal token with skep ctl token add',
       )
     if (request.method === 'POST') return token.caller
@@ -170,7 +170,7 @@ export class ControlRelay {
   }
 }
 
-const permissionDeniedResponse = (message: string): CallResponse =>
+const permissionDenied = (message: string): CallResponse =>
   connectErrorResponse(403, 'permission_denied', message)
 
 const headerOf = ({ headerFields }: RpcRequest, name: string): string =>

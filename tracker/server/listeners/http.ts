@@ -51,7 +51,7 @@ export function createControlRelay(
     pinnedCertificate: tls?.certificate ?? null,
     listMembers,
     findConfigLeader,
-    localControlEndpoint: formatEndpoint({ host: connectAddressForBindHost(config.controlHost), port }),
+    localControlEndpoint: formatEndpoint({ host: connectAddressOf(config.controlHost), port }),
   })
   return { relay, permissionOf, authenticator }
 }
@@ -121,5 +121,5 @@ export async function openHttp(
 }
 
 /** Returns the local address at which a server bound to `host` can be reached. */
-export const connectAddressForBindHost = (host: string): string =>
+export const connectAddressOf = (host: string): string =>
   host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host

@@ -22,7 +22,7 @@ import { openPeersFile } from './peers-file.ts'
  * Resolves once the replica is a member. `httpPort` is the port to listen on, which differs from the
  * configured one if that was 0. Rejects with ReplicaFailed or ListenError.
  */
-export async function startReplicaAndAwaitMembership(
+export async function startMember(
   base: BaseServices,
   { forReplicaThread }: SharedMemory,
   accessFiles: AccessFileWatchers,
@@ -52,7 +52,7 @@ export async function startReplicaAndAwaitMembership(
   }
   const until = AbortSignal.any([base.signal, controlListener.stopSignal])
   const opening = runAbortableDuringStartup(until, (signal) => openReplica({ ...options, signal })).then(
-    (opened) => applyAccessListsOrStopReplica(opened, accessFiles, until),
+    (opened) => applyAccessLists(opened, accessFiles, until),
   )
   let boundPort = 0
   const replica = await Promise.race([opening, startupServer.failed]).finally(async () => {
@@ -65,7 +65,7 @@ export async function startReplicaAndAwaitMembership(
  * Returns the replica once the access lists are applied. Stops it and rejects if that fails or `signal`
  * aborts.
  */
-async function applyAccessListsOrStopReplica(
+async function applyAccessLists(
   replica: ReplicaHandle,
   lists: AccessFileWatchers,
   signal: AbortSignal,

@@ -12,7 +12,7 @@ import {
 import type { TrackerConfig } from '../../config/types.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
-import { connectAddressForBindHost } from '../listeners/http.ts'
+import { connectAddressOf } from '../listeners/http.ts'
 
 const UPDATE_INTERVAL_MS = 2000
 
@@ -66,7 +66,7 @@ function knownReplicasOf(
 ): KnownReplica[] {
   const local = parseMemberAddress(members.find((member) => member.isLocalReplica)?.address ?? '')
   const ownEndpoint = (host: string, port: number): string =>
-    formatEndpoint({ host: connectAddressForBindHost(host), port })
+    formatEndpoint({ host: connectAddressOf(host), port })
   return members.map(({ name, isLocalReplica: isLocal, address, controlAddress }) => {
     if (isLocal)
       return {

@@ -33,7 +33,7 @@ import { startStatusReporter } from '../stats/report.ts'
 import type { StatsSources } from '../stats/stats.ts'
 import { createPeerTotalsScanner } from '../stats/table-scan.ts'
 import { type BaseServices, openBaseServices, type ReplicaRunOptions } from './base-services.ts'
-import { ownShortId, startReplicaAndAwaitMembership } from './member.ts'
+import { ownShortId, startMember } from './member.ts'
 import { startRecordingReplicas } from './record-replicas.ts'
 import { enterStandby, type StandbyReplica } from './standby.ts'
 
@@ -69,7 +69,7 @@ export type RunningReplica = {
 }
 
 /** The stop function of each started part, in start order. */
-type ComponentStopCallbacks = ((purge: boolean) => unknown)[]
+type StopFunctions = ((purge: boolean) => unknown)[]
 
 /** Starts a replica. If a part fails to start, stops those already started and rejects. */
 export async function runReplica(options: ReplicaRunOptions): Promise<RunningReplica> {
@@ -85,7 +85,7 @@ export async function runReplica(options: ReplicaRunOptions): Promise<RunningRep
 /** Starts everything but the base services, which stay up on failure. Also ends a standby. */
 async function startReplica(base: BaseServices): Promise<RunningReplica> {
   const { controlListener, healthListener, networkKey } = base
-  const stops: ComponentStopCallbacks = []
+  const stops: StopFunctions = []
   const stop = async (purge: boolean): Promise<void> => {
     for (const each of stops.splice(0).reverse()) await each(purge)
   }
@@ -136,7 +136,7 @@ async function startReplica(base: BaseServices): Promise<RunningReplica> {
 type ReplicaThreadAndUdp = Awaited<ReturnType<typeof startReplicaThreadAndUdp>>
 
 /** Starts the replica thread, the UDP workers and periodic backups. */
-async function startReplicaThreadAndUdp(base: BaseServices, stops: ComponentStopCallbacks) {
+async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions) {
   const { overridableConfig, version, log, signal, networkKey, healthListener } = base
   const { config, sources } = overridableConfig
   const hosts = listenHostsOf(config, sources)
@@ -147,7 +147,7 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: ComponentStop
   stops.push(memory.close)
 
   // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
-  const { replica, httpPort } = await startReplicaAndAwaitMembership(base, memory, accessFiles)
+  const { replica, httpPort } = await startMember(base, memory, accessFiles)
   stops.push((purge) => replica.stop({ purge }))
   const store = new Store(replica.swarmTableBuffers)
   const topTalkers = createTopTalkersBuffer()
@@ -164,7 +164,7 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: ComponentStop
     topTalkers,
     store: replica.swarmTableBuffers,
 
-    replicaStatus: memory.forReplicaThread.servingStateBuffer,
+    servingState: memory.forReplicaThread.servingStateBuffer,
     hosts,
     version,
   }
@@ -198,7 +198,7 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: ComponentStop
 }
 
 /** Opens the HTTP port and enables the full control API. Returns the HTTP front end. */
-async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: ComponentStopCallbacks) {
+async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: StopFunctions) {
   const { config, log, controlListener, tls, forMainThread, replica, httpPort, store, shared, udp } = core
   const statsSources: StatsSources = { ...core, peerTotals: createPeerTotalsScanner(store) }
   const report = startStatusReporter(statsSources)

@@ -59,7 +59,7 @@ export async function enterStandby<T>(
     },
     async start() {
       await standbyHttp.stop()
-      baseServices.overridableConfig.replaceZeroPortsWithBound(lastRun)
+      baseServices.overridableConfig.keepBoundPorts(lastRun)
       try {
         return await start()
       } catch (error) {
@@ -81,8 +81,8 @@ async function openStandbyHttp(
   { members, httpPort: port, hosts }: StateBeforeStandby,
 ): Promise<Pick<HttpFrontEnd, 'listenerFailure' | 'stop'>> {
   const { config } = overridableConfig
-  const replicaStatus = allocateSharedStateBuffer()
-  new SharedReplicaState(replicaStatus).setState(STOPPING)
+  const servingState = allocateSharedStateBuffer()
+  new SharedReplicaState(servingState).setState(STOPPING)
   const { relay, permissionOf } = createControlRelay(controlListener, async () => members)
   const http = await startHttp({
     ...config,
@@ -92,7 +92,7 @@ async function openStandbyHttp(
     udpPort: 0,
     version,
     tls,
-    replicaStatus,
+    servingState,
     store: allocateTableBuffers(tableLimitsForMemory(PLACEHOLDER_TABLE_BYTES, false), true),
     changeRingBuffers: allocateFrontEndRings(PLACEHOLDER_RING_BUFFER_SLOTS, PLACEHOLDER_RING_BUFFER_SLOTS),
     rpc: trackerRpcHandlerFactory({

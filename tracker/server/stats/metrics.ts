@@ -51,14 +51,14 @@ export const EVENT_LABELS_BY_METRIC = {
   skep_control_events_total: Object.keys(CONTROL_COUNTER_HELP).map(snakeCase),
 } as const
 
-const eventCountersWithoutGauges = (counts: Record<string, number>): Record<string, number> =>
+const eventCounters = (counts: Record<string, number>): Record<string, number> =>
   Object.fromEntries(
     Object.entries(counts)
       .filter(([name]) => isEventCounter(name))
       .map(([name, value]) => [snakeCase(name), value]),
   )
 
-const counterValuesByProtocol = (
+const byProtocol = (
   { udpCounters, httpCounters, webSocketCounters }: MetricValues,
   counterName: 'pendingNow' | 'waitingNow',
 ): Record<string, number> => ({
@@ -75,7 +75,7 @@ const defineCounter = (name: string, help: string, read: Metric['read'], label?:
   ...defineGauge(name, help, read, label),
   kind: 'counter',
 })
-const metricReaderOfReplicaStats =
+const fromReplica =
   (read: (replica: ReplicaStats) => number): Metric['read'] =>
   ({ replicaStats }) =>
     replicaStats === null ? null : read(replicaStats)
@@ -130,30 +130,30 @@ export const METRICS: readonly Metric[] = [
   defineCounter(
     'skep_refused_copies_total',
     'Connections rejected because they came from a stale or duplicate copy of a data directory',
-    metricReaderOfReplicaStats((r) => r.copiedDataDirRejectionCount),
+    fromReplica((r) => r.copiedDataDirRejectionCount),
   ),
   defineCounter(
     'skep_udp_events_total',
     'UDP front end events',
-    (f) => eventCountersWithoutGauges(f.udpCounters),
+    (f) => eventCounters(f.udpCounters),
     'event',
   ),
   defineCounter(
     'skep_http_events_total',
     'HTTP front end events',
-    (f) => eventCountersWithoutGauges(f.httpCounters),
+    (f) => eventCounters(f.httpCounters),
     'event',
   ),
   defineCounter(
     'skep_websocket_events_total',
     'WebSocket front end events',
-    (f) => eventCountersWithoutGauges(f.webSocketCounters),
+    (f) => eventCounters(f.webSocketCounters),
     'event',
   ),
   defineCounter(
     'skep_control_events_total',
     'Control API listener events',
-    (f) => eventCountersWithoutGauges(f.controlApiCounters),
+    (f) => eventCounters(f.controlApiCounters),
     'event',
   ),
   defineGauge(
@@ -169,13 +169,13 @@ export const METRICS: readonly Metric[] = [
   defineGauge(
     'skep_pending_requests',
     'Announces whose change waits to be committed',
-    (f) => counterValuesByProtocol(f, 'pendingNow'),
+    (f) => byProtocol(f, 'pendingNow'),
     'protocol',
   ),
   defineGauge(
     'skep_waiting_requests',
     'Requests that wait for a leader',
-    (f) => counterValuesByProtocol(f, 'waitingNow'),
+    (f) => byProtocol(f, 'waitingNow'),
     'protocol',
   ),
   defineGauge(
@@ -187,12 +187,12 @@ export const METRICS: readonly Metric[] = [
   defineGauge(
     'skep_serving',
     '1 while the replica has a valid lease and serves announces',
-    metricReaderOfReplicaStats((r) => Number(r.serving)),
+    fromReplica((r) => Number(r.serving)),
   ),
   defineGauge(
     'skep_replica_id',
     'Short ID of this replica (--id); the highest is preferred as leader',
-    metricReaderOfReplicaStats((r) => r.shortId),
+    fromReplica((r) => r.shortId),
   ),
   defineGauge(
     'skep_role',
@@ -206,37 +206,37 @@ export const METRICS: readonly Metric[] = [
   defineGauge(
     'skep_raft_members',
     'Members of the Raft group',
-    metricReaderOfReplicaStats((r) => r.memberCount),
+    fromReplica((r) => r.memberCount),
   ),
   defineGauge(
     'skep_raft_term',
     'Raft term',
-    metricReaderOfReplicaStats((r) => r.term),
+    fromReplica((r) => r.term),
   ),
   defineGauge(
     'skep_raft_commit_index',
     'Highest log index known to be committed',
-    metricReaderOfReplicaStats((r) => r.commitIndex),
+    fromReplica((r) => r.commitIndex),
   ),
   defineGauge(
     'skep_raft_applied_index',
     'Highest log index applied to the swarm table',
-    metricReaderOfReplicaStats((r) => r.appliedIndex),
+    fromReplica((r) => r.appliedIndex),
   ),
   defineGauge(
     'skep_log_last_index',
     'Highest index in the log on disk',
-    metricReaderOfReplicaStats((r) => r.lastIndex),
+    fromReplica((r) => r.lastIndex),
   ),
   defineGauge(
     'skep_log_snapshot_index',
     'Index of the newest snapshot on disk',
-    metricReaderOfReplicaStats((r) => r.snapshotIndex),
+    fromReplica((r) => r.snapshotIndex),
   ),
   defineGauge(
     'skep_log_bytes',
     'Bytes of entries in the log on disk',
-    metricReaderOfReplicaStats((r) => r.logBytes),
+    fromReplica((r) => r.logBytes),
   ),
   defineCounter(
     'skep_link_bytes_total',
@@ -247,22 +247,22 @@ export const METRICS: readonly Metric[] = [
   defineCounter(
     'skep_replica_loop_iterations_total',
     'Iterations of the replica loop that did work',
-    metricReaderOfReplicaStats((r) => r.busyLoopIterationCount),
+    fromReplica((r) => r.busyLoopIterationCount),
   ),
   defineCounter(
     'skep_log_syncs_total',
     'Synced writes of the log',
-    metricReaderOfReplicaStats((r) => r.logSyncCount),
+    fromReplica((r) => r.logSyncCount),
   ),
   defineCounter(
     'skep_log_sync_seconds_total',
     'Seconds spent in synced writes of the log',
-    metricReaderOfReplicaStats((r) => r.totalLogSyncSeconds),
+    fromReplica((r) => r.totalLogSyncSeconds),
   ),
   defineGauge(
     'skep_disk_full',
     '1 while the log cannot be written and changes are rejected',
-    metricReaderOfReplicaStats((r) => Number(r.diskFull)),
+    fromReplica((r) => Number(r.diskFull)),
   ),
   defineGauge(
     'skep_access_list_error',

@@ -50,7 +50,7 @@ export function createRejectedReplicaWarner(log: Logger): (status: ReplicaStatus
   return ({ rejectedConnections, networkKeyFingerprint }) => {
     const rejected = rejectedConnections
       .filter((rejection) => rejection.wrongKey || rejection.message === OLD_RELEASE_ERROR)
-      .map((rejection) => ({ dial: rejection, who: rejectionDeduplicationKey(rejection) }))
+      .map((rejection) => ({ dial: rejection, who: rejectionKey(rejection) }))
     // Forget replicas that are no longer among the rejected connections, so that they can be logged again.
     for (const key of logged) if (!rejected.some((k) => k.who === key)) logged.delete(key)
     const next = rejected.find(({ who: key }) => !logged.has(key))
@@ -61,5 +61,5 @@ export function createRejectedReplicaWarner(log: Logger): (status: ReplicaStatus
   }
 }
 
-const rejectionDeduplicationKey = ({ from, name, key, outgoing }: RejectedConnectionRecord): string =>
+const rejectionKey = ({ from, name, key, outgoing }: RejectedConnectionRecord): string =>
   `${from} ${name} ${key} ${outgoing}`

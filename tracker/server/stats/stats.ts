@@ -151,7 +151,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       joint: status.isJointConfiguration,
       pendingReason: status.membershipPendingReason,
       removed: status.removalReason,
-      transfers: status.snapshotTransfers.map(snapshotTransferMessageOf),
+      transfers: status.snapshotTransfers.map(transferMessageOf),
       rejectedConnections: status.rejectedConnections.map(({ count, message, sinceMs, atMs, ...dial }) => ({
         ...dial,
         reason: message,
@@ -228,7 +228,7 @@ const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSc
   ...(member.rttMs !== null && { roundTripMs: member.rttMs }),
 })
 
-const snapshotTransferMessageOf = (t: TransferStatus): MessageInitShape<typeof TransferSchema> => ({
+const transferMessageOf = (t: TransferStatus): MessageInitShape<typeof TransferSchema> => ({
   memberId: BigInt(t.otherMemberId),
   outgoing: t.direction === 'to',
   snapshotIndex: BigInt(t.snapshotIndex),

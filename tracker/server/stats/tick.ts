@@ -143,7 +143,7 @@ export function startTicker(sources: StatsSources): Ticker {
           warnOfCopies(status)
           warnOfRejectedPeers(status)
           if (status.role !== 'leader') return
-          if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0) void rotateConnectionIdKeyIfExpired(sources)
+          if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0) void rotateKeyIfExpired(sources)
           const { targetVersion } = status.nextClusterVersionUpgrade
           if (targetVersion > 0) void raiseClusterVersion(sources, status.clusterVersion, targetVersion)
         },
@@ -196,7 +196,7 @@ export const isConnectionIdKeyExpired = (store: Store): boolean =>
   store.sharedTimeMs - store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! * CONNECTION_ID_WINDOW_MS >=
   CONNECTION_ID_KEY_MAX_AGE_MS
 
-async function rotateConnectionIdKeyIfExpired({ store, replica, log }: StatsSources): Promise<void> {
+async function rotateKeyIfExpired({ store, replica, log }: StatsSources): Promise<void> {
   if (!isConnectionIdKeyExpired(store)) return
   const key = new Int32Array(new Uint8Array(randomBytes(8)).buffer)
   const outcome = await replica.propose(connectionIdKeyEntry([key[0]!, key[1]!])).catch(() => 'unknown')

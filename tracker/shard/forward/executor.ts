@@ -33,7 +33,7 @@ export type ResponseSink = (words: Int32Array, count: number) => void
 export type ExecutorOptions = {
   readonly store: Store
   readonly routes: Pick<ShardRoutes, 'slotOf' | 'ownerOf' | 'serves' | 'countRequest'>
-  readonly replicaStatus: SharedReplicaState
+  readonly servingState: SharedReplicaState
   readonly rings: FrontEndRingBuffers
   readonly requestTimeoutMs: number
   /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
@@ -70,7 +70,7 @@ export class Executor {
     this.options = options
     this.announcer = new announces.Announcer(store, seed)
     this.authenticator = new Authenticator(store)
-    this.lonelyPeers = new LonelyPeerIntervals(options.replicaStatus, seed)
+    this.lonelyPeers = new LonelyPeerIntervals(options.servingState, seed)
     this.pendingChanges = new PendingChanges(rings)
     this.peerRefreshRing = new WordRing(rings.peerRefreshRingBuffer)
     this.admission = admissions.createChangeAdmission({
@@ -83,8 +83,8 @@ export class Executor {
 
   /** Executes the request records in words[from..end). The responses to changes follow after their commit. */
   execute(words: Int32Array, from: number, end: number, sink: ResponseSink, nowMs: number): void {
-    const { routes, replicaStatus } = this.options
-    const hasLease = replicaStatus.canServeReads(nowMs)
+    const { routes, servingState } = this.options
+    const hasLease = servingState.canServeReads(nowMs)
     this.admission?.reloadPeerLimit()
     this.admission?.beginBatch(nowMs, this.pendingChanges.usedSlotCount)
     for (let at = from; at + REQUEST_WORDS <= end; at += REQUEST_WORDS) {
@@ -101,9 +101,9 @@ export class Executor {
     }
     this.flushOutput()
     this.peerRefreshRing.publishToConsumer()
-    this.pendingChanges.publishToReplicaThread(replicaStatus)
+    this.pendingChanges.publishToReplicaThread(servingState)
     const halfRing = this.peerRefreshRing.words.length >> 1
-    if (this.peerRefreshRing.freeWordCount(halfRing) < halfRing) replicaStatus.wakeReplicaThread()
+    if (this.peerRefreshRing.freeWordCount(halfRing) < halfRing) servingState.wakeReplicaThread()
   }
 
   private scrape(words: Int32Array, at: number): void {
@@ -153,7 +153,7 @@ export class Executor {
   }
 
   private commitOrShed(words: Int32Array, at: number, sink: ResponseSink, nowMs: number): void {
-    const { replicaStatus, requestTimeoutMs } = this.options
+    const { servingState, requestTimeoutMs } = this.options
     const word0 = words[at]!
     const options = words[at + records.REQUEST_OPTIONS]!
     // A client with port 0 is not stored, but may leave from the port that it announced earlier.
@@ -166,13 +166,13 @@ export class Executor {
     if (verdict === REJECT_CHANGE) return void this.finishResponse(records.STATUS_RATE_LIMITED)
     if (verdict !== COMMIT_CHANGE) {
       this.selectPeers(words, at, options)
-      const { intervalSeconds } = replicaStatus
+      const { intervalSeconds } = servingState
       return void this.finishWithPeers(
         options,
         isStorable ? Math.min(SHED_REANNOUNCE_SECONDS, intervalSeconds) : intervalSeconds,
       )
     }
-    if (replicaStatus.diskFull) return void this.finishResponse(records.STATUS_REFUSED)
+    if (servingState.diskFull) return void this.finishResponse(records.STATUS_REFUSED)
     for (let i = 0; i < WORDS_PER_CHANGE_RECORD; i++) this.changeRecord[i] = words[at + i]!
     const remainingMs = (words[at + records.REQUEST_DEADLINE]! - nowMs) | 0
     const request: PendingRequest = {
@@ -189,21 +189,21 @@ export class Executor {
 
   /** Responds to the changes whose outcome is known. */
   respondAfterCommits(nowMs: number): void {
-    this.hasLease = this.options.replicaStatus.canRespondAfterCommit(nowMs)
+    this.hasLease = this.options.servingState.canRespondAfterCommit(nowMs)
     this.pendingChanges.handleCommitResults(this.respondAfterCommit)
     this.flushOutput()
   }
 
   private readonly respondAfterCommit = (sequence: number, outcome: number): void => {
     const { pendingChanges, announcer, authenticator } = this
-    const { routes, replicaStatus } = this.options
+    const { routes, servingState } = this.options
     const request = pendingChanges.pendingChangeAt(sequence)
     if (request === null) return
     pendingChanges.releaseSlot(sequence)
     const { words } = pendingChanges.changeRing
     const at = pendingChanges.changeRing.at(sequence)
     this.beginResponse(request.sink, request.id, request.attempt)
-    if (outcome === REFUSED && replicaStatus.diskFull) return void this.finishResponse(records.STATUS_REFUSED)
+    if (outcome === REFUSED && servingState.diskFull) return void this.finishResponse(records.STATUS_REFUSED)
     const slot = routes.slotOf(words, at + CHANGE_INFO_HASH_OFFSET)
     if (outcome === REFUSED || outcome === MOVED)
       return void this.finishResponse(records.STATUS_MOVED, routes.ownerOf(slot))
@@ -215,7 +215,7 @@ export class Executor {
     const verdict =
       authenticator.passkeyMode === PASSKEYS_OFF
         ? AUTH_ACCEPTED
-        : authenticator.authResultAfterAnnounceCommit(words, at, announcer.isClientInSwarm)
+        : authenticator.resultAfterCommit(words, at, announcer.isClientInSwarm)
     if (verdict === AUTH_ACCEPTED) this.finishWithPeers(request.options, this.intervalFor(words, at))
     else this.finishResponse(records.STATUS_UNAUTHORIZED, verdict)
   }
@@ -233,7 +233,7 @@ export class Executor {
   }
 
   private intervalFor(words: Int32Array, at: number): number {
-    const { intervalSeconds } = this.options.replicaStatus
+    const { intervalSeconds } = this.options.servingState
     return this.announcer.isClientLonely
       ? this.lonelyPeers.intervalFor(words, at, intervalSeconds)
       : intervalSeconds

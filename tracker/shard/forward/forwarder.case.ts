@@ -68,12 +68,12 @@ export class ForwarderFixture {
   /** Returns an executor that holds a lease and serves every slot of `table`. */
   createExecutor(): Executor {
     const { store } = this.table
-    const replicaStatus = new SharedReplicaState(allocateSharedStateBuffer())
-    replicaStatus.setState(SERVING)
-    replicaStatus.setLeaseUntil(Number.POSITIVE_INFINITY)
+    const servingState = new SharedReplicaState(allocateSharedStateBuffer())
+    servingState.setState(SERVING)
+    servingState.setLeaseUntil(Number.POSITIVE_INFINITY)
     const rings = allocateFrontEndRings(64, 64)
     const limits = { requestTimeoutMs: TIMEOUT_MS, floodThreshold: 1000, seed: 1 }
-    return new Executor({ store, routes: new ShardRoutes(store), replicaStatus, rings, ...limits })
+    return new Executor({ store, routes: new ShardRoutes(store), servingState, rings, ...limits })
   }
 
   /** Advances the time, runs the forwarder, and returns the batches that it sent. */

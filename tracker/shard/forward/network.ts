@@ -39,7 +39,7 @@ export type ShardFrontEnds = {
 
 export type ShardNetworkOptions = ShardFrontEnds & {
   readonly store: Store
-  readonly replicaStatus: SharedReplicaState
+  readonly servingState: SharedReplicaState
   /** The rings through which the executor's changes enter the log. */
   readonly rings: FrontEndRingBuffers
   readonly transport: Pick<TcpTransport, 'tryTakeOver'>
@@ -78,7 +78,7 @@ export class ShardNetwork {
     this.links = new ShardLinks({
       networkKeys,
       routes,
-      isServing: () => options.replicaStatus.canServeReads(monotonicMs()),
+      isServing: () => options.servingState.canServeReads(monotonicMs()),
       onChannel: (address, channel) => this.channels.accept(address, channel),
       onRequests: (link, words, at, end) => this.execute(words, at, end, this.sinkOf(link)),
       onResponses: (words, at, end) => this.receiveResponses(words, at, end),
@@ -136,7 +136,7 @@ export class ShardNetwork {
    */
   private recipientsOf(shard: number, nowMs: number): Recipient[] {
     if (shard === this.routes.localShard)
-      return this.options.replicaStatus.canServeReads(nowMs) ? [this.localRecipient] : []
+      return this.options.servingState.canServeReads(nowMs) ? [this.localRecipient] : []
     const isHot = (findShard(this.routes.topology(), shard)?.readReplicas ?? 0) > 0
     return this.links
       .servingReplicasOf(shard, nowMs)

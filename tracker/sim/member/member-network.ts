@@ -113,7 +113,7 @@ export class SimulatedNetwork {
   private readonly advertisedAddresses = new AdvertisedAddresses((advertised) =>
     this.environment.injectedBug === 'records-copy-address'
       ? 'current'
-      : (this.networkEventHandler.incarnationState?.(advertised) ?? 'unconfirmed'),
+      : (this.handler.incarnationState?.(advertised) ?? 'unconfirmed'),
   )
   private directory: Directory | null = null
   /** Node numbers of the peers, by member ID. */
@@ -128,14 +128,14 @@ export class SimulatedNetwork {
   private sentQueryCount = 0
   private readonly injectResendOldBatchBug: (section: Uint8Array) => Uint8Array
   private id = 0
-  private networkEventHandler: NetworkEventHandler
+  private handler: NetworkEventHandler
 
   /** `query` answers other nodes' queries during bootstrap, until `attach` is called. */
   constructor(environment: NodeEnvironment, query: (bytes: Uint8Array) => Promise<Uint8Array>) {
     this.environment = environment
     this.injectResendOldBatchBug = createResendOldBatchInjector(environment.injectedBug)
     this.frameTimestampClock = new WireClock(environment.clock.now(), environment.random.nextFraction())
-    this.networkEventHandler = { ...HANDLER_BEFORE_BOOTSTRAP, onQuery: query }
+    this.handler = { ...HANDLER_BEFORE_BOOTSTRAP, onQuery: query }
     const { name, address, startCount } = environment
     this.localIdentity = {
       clusterId: '',
@@ -150,21 +150,21 @@ export class SimulatedNetwork {
       this.frameTimestampClock,
       () => environment.clock.now(),
       {
-        fillRaftHeaderFields: (_group, to, stamp) => this.networkEventHandler.fillRaftHeaderFields(to, stamp),
+        fillRaftHeaderFields: (_group, to, stamp) => this.handler.fillRaftHeaderFields(to, stamp),
       },
     )
     this.snapshotStreams = new SimulatedSnapshotStreams({
       writer: this.frameWriter,
       bulkConnectionTo: (to) => this.frameSinkToMember(to, BULK_CHANNEL),
       onAckSendFailed: (member) => environment.breakConnection(this.nodeNumberOfMember(member), BULK_CHANNEL),
-      onIncomingStream: (begin) => this.networkEventHandler.onStreamBegin(begin),
+      onIncomingStream: (begin) => this.handler.onStreamBegin(begin),
     })
   }
 
   /** Routes all network events to `handler`, now that this node is a cluster member. */
   attach(clusterId: string, id: number, info: IncarnationInfo, handler: NetworkEventHandler): void {
     this.id = id
-    this.networkEventHandler = handler
+    this.handler = handler
     this.clusterIdPrefix = clusterIdPrefixWords(clusterId)
     this.frameWriter.setLocalIdentity({ ...this.localIdentity, clusterId, id, incarnationInfo: info })
   }
@@ -181,13 +181,10 @@ export class SimulatedNetwork {
    * replica/thread/common/network.ts.
    */
   changedMemberAddresses(): readonly AdvertisedAddress[] {
-    const { directory, networkEventHandler } = this
+    const { directory, handler } = this
     return directory === null
       ? []
-      : this.advertisedAddresses.changedAddressesToReport(
-          directory,
-          networkEventHandler.currentLeaderId?.() ?? 0,
-        )
+      : this.advertisedAddresses.changedAddressesToReport(directory, handler.currentLeaderId?.() ?? 0)
   }
 
   recordAdvertisedAddress(advertised: AdvertisedAddress): void {
@@ -265,7 +262,7 @@ export class SimulatedNetwork {
         // The sender has rejected this member's connection, so the snapshot streams between the two end.
         this.snapshotStreams.onRejectedByMember(sent.sender.id)
         if (sent.nonce === this.frameWriter.localIdentity.incarnationInfo?.nonce)
-          this.networkEventHandler.onRejectedByMember(sent.sender.id, sent.rejection)
+          this.handler.onRejectedByMember(sent.sender.id, sent.rejection)
         break
       case 'query':
         void this.respondToQuery(from, sent.queryId, sent.bytes)
@@ -287,7 +284,7 @@ export class SimulatedNetwork {
 
   /** Responds to a query. There is no response if the handler fails or the process has ended. */
   private async respondToQuery(to: number, queryId: number, query: Uint8Array): Promise<void> {
-    const bytes = await this.networkEventHandler.onQuery(query).catch(() => null)
+    const bytes = await this.handler.onQuery(query).catch(() => null)
     if (bytes !== null) this.sendDatagram(to, QUERY_RESPONSE_TRACE_TYPE, { kind: 'answer', queryId, bytes })
   }
 
@@ -320,7 +317,7 @@ export class SimulatedNetwork {
       ...(processStartInfo === undefined || known ? {} : { incarnationInfo: processStartInfo }),
     }
     const rival = other === null ? null : { alive: other.lastAnsweredPingNonce === processStartInfo?.nonce }
-    const rejection = this.networkEventHandler.rejectionForHello(hello, rival)
+    const rejection = this.handler.rejectionForHello(hello, rival)
     if (rejection !== null) {
       const shouldNotify =
         PER_PROCESS_REJECTION_CODES.includes(rejection.code) ||
@@ -364,8 +361,8 @@ export class SimulatedNetwork {
     this.memberIdsByNode.set(from, id)
     if (startCount === before) return
     this.snapshotStreams.onConnectionBroken(id)
-    this.networkEventHandler.onMemberStarted(id)
-    this.networkEventHandler.onMemberConnected(id)
+    this.handler.onMemberStarted(id)
+    this.handler.onMemberConnected(id)
   }
 
   /** Forgets a member's admitted process, because a newer one has replaced it. */
@@ -402,8 +399,8 @@ export class SimulatedNetwork {
         : frameTimestampClock.toLocalTimeMs(frame.echoedTimestampUs, environment.clock.now())
     if (isStreamFrameKind(frame.kind)) this.snapshotStreams.receive(frame, bytes)
     else {
-      this.networkEventHandler.onFrame(frame)
-      this.networkEventHandler.onReadFinished()
+      this.handler.onFrame(frame)
+      this.handler.onReadFinished()
     }
   }
 
@@ -454,9 +451,9 @@ export class SimulatedNetwork {
   private findNodeToReachMember(memberId: number): number | undefined {
     const usual = this.nodeNumbersById.get(memberId)
     if (usual === undefined || !this.environment.isConnectionDown(usual, APPENDS_CHANNEL)) return usual
-    const { directory, networkEventHandler } = this
+    const { directory, handler } = this
     const advertised = this.advertisedAddresses
-      .addressesToDial(directory!, networkEventHandler.currentLeaderId?.() ?? 0)
+      .addressesToDial(directory!, handler.currentLeaderId?.() ?? 0)
       .findLast((m) => m.id === memberId)
     const elsewhere = nodeNumberOfAddress(advertised?.address ?? '')
     return elsewhere === 0 || this.environment.isConnectionDown(elsewhere, APPENDS_CHANNEL)
@@ -499,8 +496,7 @@ export class SimulatedNetwork {
   /** Called when a broken connection is reestablished. */
   onReconnected(member: number, channel: number): void {
     if (channel !== APPENDS_CHANNEL) return
-    for (const [id, number] of this.nodeNumbersById)
-      if (number === member) this.networkEventHandler.onMemberConnected(id)
+    for (const [id, number] of this.nodeNumbersById) if (number === member) this.handler.onMemberConnected(id)
   }
 }
 

@@ -64,9 +64,9 @@ export const startMember = (environment: NodeEnvironment): SimulatedMemberProces
 class SimulatedMember implements SimulatedMemberProcess {
   private readonly environment: NodeEnvironment
   private readonly network: SimulatedNetwork
-  private readonly swarmStateMachine: SwarmMachine
+  private readonly swarmMachine: SwarmMachine
   private identity: Identity | null = null
-  private directoryStateMachine: MembersMachine | null = null
+  private membersMachine: MembersMachine | null = null
   private membershipController: MembershipController | null = null
   private snapshotTransfers: SnapshotTransfers | null = null
   private raftMember: ReplicaMember<PendingRingBatch> | null = null
@@ -82,7 +82,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   private diskFailing = false
   /** Index of the configuration change being applied. */
   private confChangeIndexBeingApplied = 0
-  private nextMembershipUpkeepAtMs = Number.NEGATIVE_INFINITY
+  private nextUpkeepAtMs = Number.NEGATIVE_INFINITY
   private endCurrentSleep: (() => void) | null = null
   private lastReportedRoleKey = ''
   private bootstrapped = false
@@ -95,7 +95,7 @@ class SimulatedMember implements SimulatedMemberProcess {
       if (this.bootstrap === null) throw new Error('cannot answer a query before bootstrap has started')
       return this.bootstrap.handleQuery(bytes)
     })
-    this.swarmStateMachine = new SwarmMachine(
+    this.swarmMachine = new SwarmMachine(
       environment.store,
       {
         onChangesApplied: (member, incarnation, producer, first, count) =>
@@ -106,7 +106,7 @@ class SimulatedMember implements SimulatedMemberProcess {
         },
       },
       () => {
-        this.changeFeed!.notifyFrontEndsOfOutcomes()
+        this.changeFeed!.notifyFrontEnds()
         environment.wakeFrontEnd()
       },
       (index) => this.log?.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
@@ -152,7 +152,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   get memberNodeNumbers(): readonly number[] {
     if (this.raftMember === null) return []
     const ids = new Set(memberIdsOf(this.raftMember.replica.confState))
-    return this.directoryStateMachine!.directory.members.filter((m) => ids.has(m.id)).map((m) =>
+    return this.membersMachine!.directory.members.filter((m) => ids.has(m.id)).map((m) =>
       nodeNumberOfAddress(m.address),
     )
   }
@@ -183,7 +183,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   }
 
   private async run(): Promise<void> {
-    const { environment, network, swarmStateMachine } = this
+    const { environment, network, swarmMachine } = this
     environment.sharedServingState.setState(STARTING)
     const log = logWithInjectedBug(environment.injectedBug, await openLog(environment.disk, { group: 0 }))
     this.log = log
@@ -197,11 +197,11 @@ class SimulatedMember implements SimulatedMemberProcess {
     this.identity = identity
     environment.onRaftIdAssigned(identity.memberId)
     const members = new MembersMachine(
-      stateMachineWithObserver(environment, swarmStateMachine, () => this.raftMember),
+      stateMachineWithObserver(environment, swarmMachine, () => this.raftMember),
       initialDirectory(identity),
       (id) => this.forgetMember(id),
     )
-    this.directoryStateMachine = members
+    this.membersMachine = members
     await restoreSnapshot(log, members)
     const incarnation = await log.incrementStartCount()
     environment.invariantObserver.onProcessStarted(incarnation)
@@ -219,7 +219,7 @@ class SimulatedMember implements SimulatedMemberProcess {
       incarnationInfo,
       log.encodedMemberStarts,
     )
-    this.changeFeed = createSimulatedChangeFeed(environment, swarmStateMachine, identity, incarnation, () =>
+    this.changeFeed = createSimulatedChangeFeed(environment, swarmMachine, identity, incarnation, () =>
       this.isBootstrapped(),
     )
     const isMemberDraining = (): boolean => false
@@ -256,7 +256,7 @@ class SimulatedMember implements SimulatedMemberProcess {
    */
   private async persistCopyRejectionAndThrow(error: unknown, log: LogStore): Promise<never> {
     if (error instanceof IncarnationRejected) {
-      this.incarnationRegistry!.markDataDirectoryRejected(error.message)
+      this.incarnationRegistry!.markRejected(error.message)
       await this.incarnationRegistry!.save(log)
     }
     throw error
@@ -285,7 +285,7 @@ class SimulatedMember implements SimulatedMemberProcess {
     environment.sharedServingState.setState(STOPPING)
     member.replica.proposals.resolveAllAsUnknown()
     changeFeed!.rejectUnbatchedChanges()
-    changeFeed!.notifyFrontEndsOfOutcomes()
+    changeFeed!.notifyFrontEnds()
     environment.wakeFrontEnd()
     await snapshotTransfers!.stop()
     await member.replica.snapshots.snapshotInProgress
@@ -377,7 +377,7 @@ class SimulatedMember implements SimulatedMemberProcess {
       rejectionForHello: (hello, rival) =>
         injectFalseRemovalRejection(environment.injectedBug, environment.random) ??
         rejectionIfNotMember(
-          this.directoryStateMachine!.directory,
+          this.membersMachine!.directory,
           replica.confState,
           replica.appliedIndex,
           hello,
@@ -411,16 +411,16 @@ class SimulatedMember implements SimulatedMemberProcess {
   }
 
   private onConfigurationChange(confState: ConfState, entry: Entry | null): void {
-    const { directoryStateMachine, network, identity } = this
+    const { membersMachine, network, identity } = this
     this.confChangeIndexBeingApplied = entry?.index ?? 0
-    directoryStateMachine!.onConfigurationChange(confState, entry)
+    membersMachine!.onConfigurationChange(confState, entry)
     this.roster!.recomputeFromDirectory()
     this.snapshotTransfers?.cancelTransfersExceptTo(new Set(memberIdsOf(confState)))
-    network.setDirectory(directoryStateMachine!.directory, identity!.memberId)
+    network.setDirectory(membersMachine!.directory, identity!.memberId)
   }
 
   private forgetMember(id: number): void {
-    this.swarmStateMachine.forgetMember(id)
+    this.swarmMachine.forgetMember(id)
     this.incarnationRegistry!.forgetRemovedMember(id)
     this.environment.invariantObserver.onMemberRemoved(id, this.confChangeIndexBeingApplied)
   }
@@ -482,8 +482,8 @@ class SimulatedMember implements SimulatedMemberProcess {
   private runPeriodicTasksIfDue(nowMs: number): void {
     const { snapshotTransfers, membershipController, raftMember } = this
     if (snapshotTransfers!.nextDueMs() <= nowMs) snapshotTransfers!.startAndExpireTransfers(nowMs)
-    if (nowMs < this.nextMembershipUpkeepAtMs) return
-    this.nextMembershipUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
+    if (nowMs < this.nextUpkeepAtMs) return
+    this.nextUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
     this.statusReports!.send(nowMs)
     void this.incarnationRegistry!.save(this.log!)
     if (!raftMember!.replica.isLeader) return
@@ -492,7 +492,7 @@ class SimulatedMember implements SimulatedMemberProcess {
     runUpgradeRestoreAndPasskeyTasks(
       this.environment,
       raftMember!,
-      this.directoryStateMachine!.directory,
+      this.membersMachine!.directory,
       KEEPALIVE_INTERVAL_MS * MAX_MISSED_KEEPALIVES,
     )
   }

@@ -65,7 +65,7 @@ export class CredentialIssuer {
     changeCredentials(this.store, () => {
       if (change.action === 'add') this.add(change)
       else if (change.action === 'revoke') this.revoke(change)
-      else if (change.action === 'rotate') this.rotatePasskeySigningKey(wordsOfHex(change.key, KEY_WORDS))
+      else if (change.action === 'rotate') this.rotateSigningKey(wordsOfHex(change.key, KEY_WORDS))
       else this.passkeyImporter.applyChange(change)
     })
   }
@@ -96,8 +96,7 @@ export class CredentialIssuer {
       return
     }
     const initialKeys = wordsOfHex(request.initialKeys, 2 * KEY_WORDS)
-    if (isKeyUnset(c, CTRL_SIGNING_KEYS_OFFSET))
-      this.rotatePasskeySigningKey(initialKeys.subarray(0, KEY_WORDS))
+    if (isKeyUnset(c, CTRL_SIGNING_KEYS_OFFSET)) this.rotateSigningKey(initialKeys.subarray(0, KEY_WORDS))
     if (isKeyUnset(c, CLIENT_KEY_SECRET_OFFSET))
       c.set(initialKeys.subarray(KEY_WORDS), CLIENT_KEY_SECRET_OFFSET)
   }
@@ -110,7 +109,7 @@ export class CredentialIssuer {
     else store.incrementCounter('credentials_refused')
   }
 
-  private rotatePasskeySigningKey(key: Int32Array): void {
+  private rotateSigningKey(key: Int32Array): void {
     const c = this.store.controlWords
     c.copyWithin(PREVIOUS_SIGNING_KEY_OFFSET, CTRL_SIGNING_KEYS_OFFSET, PREVIOUS_SIGNING_KEY_OFFSET)
     c.set(key, CTRL_SIGNING_KEYS_OFFSET)

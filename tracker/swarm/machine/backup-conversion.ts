@@ -7,7 +7,7 @@ import { withCredentialHashesZeroed } from '../credentials/issuer.ts'
 import type { BootstrapRecord, HashKey } from '../entries/entry.ts'
 import {
   encodeChunk,
-  readTableLimitsOfSnapshot,
+  readSnapshotLimits,
   SnapshotDamaged,
   SnapshotRestorer,
   takeSnapshot,
@@ -99,7 +99,7 @@ export async function loadTableFromChunks(chunks: AsyncIterable<Uint8Array>): Pr
   let store: Store | null = null
   let restorer: SnapshotRestorer | null = null
   for await (const chunk of chunks) {
-    store ??= new Store(allocateTableBuffers(readTableLimitsOfSnapshot(chunk), true))
+    store ??= new Store(allocateTableBuffers(readSnapshotLimits(chunk), true))
     restorer ??= new SnapshotRestorer(store)
     restorer.addChunk(chunk)
   }

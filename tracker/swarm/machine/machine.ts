@@ -34,7 +34,7 @@ export class SwarmMachine {
   }
 
   onEntriesApplied(index: number): void {
-    this.restoreStaging.dropInMemoryChunkCopies()
+    this.restoreStaging.dropChunkCopies()
     this.onApplied(index)
   }
 

@@ -57,10 +57,10 @@ const tagsOrSelectionRandoms = new Int32Array(BATCH_SIZE)
  * not been found yet: their position, the index slot to probe next, and the torrent record that the slot
  * points to.
  */
-const batchPositionsOfLookups = new Int32Array(BATCH_SIZE)
-const batchPositionsNotYetFound = new Int32Array(BATCH_SIZE)
-const nextTorrentIndexSlotsToProbe = new Int32Array(BATCH_SIZE)
-const candidateTorrentOffsets = new Int32Array(BATCH_SIZE)
+const lookupPositions = new Int32Array(BATCH_SIZE)
+const unresolvedPositions = new Int32Array(BATCH_SIZE)
+const nextSlots = new Int32Array(BATCH_SIZE)
+const candidateOffsets = new Int32Array(BATCH_SIZE)
 /**
  * The hash pages of peers to prefetch, first as directory offsets and then as page numbers.
  * `entryCountsByPage` holds the number of entries in each page.
@@ -77,7 +77,7 @@ export class Prefetcher {
   declare private readonly store: Store
   /** For each batch position, the likely record offset of its torrent, or -1 if none was found. */
   readonly likelyTorrentOffsets = new Int32Array(BATCH_SIZE).fill(-1)
-  private queuedTorrentLookupCount = 0
+  private lookupCount = 0
   /** Receives the prefetched values, so that the compiler cannot eliminate the loads. */
   prefetchedValueSink = 0
 
@@ -99,13 +99,13 @@ export class Prefetcher {
     word0: number,
     mark: number,
   ): void {
-    const n = this.queuedTorrentLookupCount++
-    batchPositionsOfLookups[n] = batchPositionsNotYetFound[n] = position
+    const n = this.lookupCount++
+    lookupPositions[n] = unresolvedPositions[n] = position
     infoHashFirstWords[position] = words[at]!
     announcedIpv4Addresses[position] = address | 0
     changeHeaderWords[position] = word0 | 0
     tagsOrSelectionRandoms[position] = mark | 0
-    nextTorrentIndexSlotsToProbe[n] = torrentHashes[position] = this.store.hashInfoHash(words, at)
+    nextSlots[n] = torrentHashes[position] = this.store.hashInfoHash(words, at)
   }
 
   /**
@@ -128,57 +128,56 @@ export class Prefetcher {
 
   /** Fills in `likelyTorrentOffsets` and returns the number of registered lookups. */
   private prefetchTorrents(): number {
-    const { queuedTorrentLookupCount } = this
-    this.queuedTorrentLookupCount = 0
+    const { lookupCount } = this
+    this.lookupCount = 0
     const { controlWords } = this.store
-    this.searchTorrentIndex(queuedTorrentLookupCount, controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
+    this.searchTorrentIndex(lookupCount, controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
     // A resize of the torrent index advances only as torrents are added, so the old index may stay in use
     // indefinitely.
     const old = controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
-    if (old === 0) return queuedTorrentLookupCount
+    if (old === 0) return lookupCount
     let missed = 0
-    for (let j = 0; j < queuedTorrentLookupCount; j++) {
-      const position = batchPositionsOfLookups[j]!
-      batchPositionsNotYetFound[missed] = position
-      nextTorrentIndexSlotsToProbe[missed] = torrentHashes[position]!
+    for (let j = 0; j < lookupCount; j++) {
+      const position = lookupPositions[j]!
+      unresolvedPositions[missed] = position
+      nextSlots[missed] = torrentHashes[position]!
       missed += this.likelyTorrentOffsets[position]! >>> 31
     }
     this.searchTorrentIndex(missed, old)
-    return queuedTorrentLookupCount
+    return lookupCount
   }
 
   private searchTorrentIndex(count: number, level: number): void {
     for (let probe = 0, n = count; probe < MAX_INDEX_PROBES && n > 0; probe++)
-      n = this.probeOneIndexSlotPerLookup(n, 1 << level)
+      n = this.probeNextSlots(n, 1 << level)
   }
 
   /**
    * Probes one torrent index slot for each of `n` lookups and returns how many have not found their torrent
    * yet. It is branchless, so that no branch waits for a memory load.
    */
-  private probeOneIndexSlotPerLookup(n: number, base: number): number {
+  private probeNextSlots(n: number, base: number): number {
     const { likelyTorrentOffsets } = this
     const { torrentIndex, torrentRecords: T } = this.store
     for (let j = 0; j < n; j++)
-      candidateTorrentOffsets[j] =
-        (torrentIndex[base | (nextTorrentIndexSlotsToProbe[j]! & (base - 1))]! - 1) * TORRENT_RECORD_WORDS
+      candidateOffsets[j] = (torrentIndex[base | (nextSlots[j]! & (base - 1))]! - 1) * TORRENT_RECORD_WORDS
     let sum = 0
     for (let j = 0; j < n; j++) {
       // malloc starts a large buffer 16 bytes into a cache line, so each record spans two lines.
-      const k = Math.max(candidateTorrentOffsets[j]!, 0)
+      const k = Math.max(candidateOffsets[j]!, 0)
       sum ^= T[k]! ^ T[k | TORRENT_EXTENSION_LINK_OFFSET]!
     }
     this.prefetchedValueSink = sum
     let left = 0
     for (let j = 0; j < n; j++) {
-      const position = batchPositionsNotYetFound[j]!
-      const k = candidateTorrentOffsets[j]!
+      const position = unresolvedPositions[j]!
+      const k = candidateOffsets[j]!
       const empty = k >> 31
       const differs = T[k & ~empty]! ^ infoHashFirstWords[position]!
       const other = (differs | (0 - differs)) >> 31
       likelyTorrentOffsets[position] = k | other | empty
-      batchPositionsNotYetFound[left] = position
-      nextTorrentIndexSlotsToProbe[left] = nextTorrentIndexSlotsToProbe[j]! + 1
+      unresolvedPositions[left] = position
+      nextSlots[left] = nextSlots[j]! + 1
       left += other & ~empty & 1
     }
     return left
@@ -202,7 +201,7 @@ export class Prefetcher {
     let count = 0
     let listed = 0
     for (let j = 0; j < n; j++) {
-      const position = batchPositionsOfLookups[j]!
+      const position = lookupPositions[j]!
       const k = this.likelyTorrentOffsets[position]!
       const word0 = changeHeaderWords[position]!
       if (k < 0 || (word0 & IPV6_FLAG) !== 0) continue
@@ -239,17 +238,14 @@ export class Prefetcher {
     const { store } = this
     let count = 0
     for (let j = 0; j < n; j++) {
-      const k = this.likelyTorrentOffsets[batchPositionsOfLookups[j]!]!
+      const k = this.likelyTorrentOffsets[lookupPositions[j]!]!
       if (k < 0 || (store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0) continue
       const at = store.extensionOffsetOf(k) + EXT_TAG_INDEX_OFFSET
       const depth = peerSetLayoutOf(store.extensionRecords[at + 1]!) - 32
       if (depth >= 0)
         pagesToPrefetch[count++] =
           store.extensionRecords[at]! +
-          directorySlotOf(
-            store.hashing.hashWords(tagsOrSelectionRandoms, batchPositionsOfLookups[j]!, 1),
-            depth,
-          )
+          directorySlotOf(store.hashing.hashWords(tagsOrSelectionRandoms, lookupPositions[j]!, 1), depth)
     }
     this.prefetchedValueSink = loadCacheLines(
       store.identityTags.unitInt32s,

@@ -66,7 +66,7 @@ export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number)
 
 /** Scans `count` consecutive stored peers for an identity tag. Returns the position of the match, or -1. */
 const scanPeersForTag = (family: PeerSetPool, first: number, count: number, tag: number): number =>
-  family.findPeerOrTagContainingWord(first, first + count, family.uint16sPerUnit - 2, tag)
+  family.findByWord(first, first + count, family.uint16sPerUnit - 2, tag)
 
 function scanPagesForTag(family: PeerSetPool, set: Int32Array, at: number, tag: number): number {
   const { directory, pageAllocator } = family

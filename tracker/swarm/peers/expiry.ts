@@ -15,7 +15,7 @@ import {
 } from '../table/layout.ts'
 import { WHOLE_PAGE_SIZE_CLASS } from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
-import { expireWebPeerOwnerships, reclaimEndedOwnerSlots } from './socket-owners.ts'
+import { expireOwnerships, reclaimEndedOwnerSlots } from './socket-owners.ts'
 import type { TableWriter } from './table.ts'
 import { hasNoLiveOwnerReplica, hasWebPeers, removeStoredWebPeer, webPeerSetOffset } from './web-peers.ts'
 
@@ -38,11 +38,11 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const { store } = table
   const c = store.controlWords
   const top = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
-  expireWebPeerOwnerships(store)
+  expireOwnerships(store)
   table.accounting.closeStaleAccounts(stepMs)
   if (top === 0) return
   const share = Math.ceil((top * stepMs) / FULL_SWEEP_DURATION_MS)
-  const life = peerLifetimeInTimeBuckets(store)
+  const life = lifetimeBuckets(store)
   const soleLifetime = store.isNearlyFull ? Math.ceil(life * SOLE_PEER_TTL_FRACTION_WHEN_FULL) : life
   let remaining = Math.min(top, Math.max(MIN_TORRENTS_CHECKED_PER_SWEEP, share))
   let removalsLeft = MAX_PEERS_REMOVED_PER_SWEEP
@@ -59,7 +59,7 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
 }
 
 /** Returns how long a peer stays without announcing, in 16-second time buckets. */
-export const peerLifetimeInTimeBuckets = ({ controlWords }: Store): number =>
+export const lifetimeBuckets = ({ controlWords }: Store): number =>
   Math.ceil((2 * controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1000) / TIME_BUCKET_MS)
 
 /**

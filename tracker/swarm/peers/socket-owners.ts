@@ -37,7 +37,7 @@ const SWEEP_ROUNDS_BEFORE_REUSE = 2
  * Returns the bit that marks the WebSocket peers of one run (`incarnation`) of a member's process, or 0 if it
  * has none.
  */
-export function webPeerOwnerBitOfMember(store: Store, member: number, incarnation: number): number {
+export function ownerBitOf(store: Store, member: number, incarnation: number): number {
   const c = store.controlWords
   if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return 0
   for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++)
@@ -69,8 +69,8 @@ export function memberOfOwnerBit(store: Store, bit: number): number {
  * Returns the bit that marks the WebSocket peers of one run (`incarnation`) of a member's process, and
  * allocates one if needed. Returns 0 if all are taken. Only the state machine may call this.
  */
-export function allocateWebPeerOwnerBit(store: Store, member: number, incarnation: number): number {
-  const known = webPeerOwnerBitOfMember(store, member, incarnation)
+export function allocateOwnerBit(store: Store, member: number, incarnation: number): number {
+  const known = ownerBitOf(store, member, incarnation)
   if (known !== 0) return known
   const c = store.controlWords
   for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
@@ -107,7 +107,7 @@ export function renewWebPeerOwnership(store: Store, member: number, incarnation:
  * may call this.
  */
 export function endWebPeerOwnership(store: Store, member: number, incarnation: number): void {
-  const bitMask = webPeerOwnerBitOfMember(store, member, incarnation)
+  const bitMask = ownerBitOf(store, member, incarnation)
   if (bitMask !== 0) markOwnerSlotEnded(store, 31 - Math.clz32(bitMask))
 }
 
@@ -126,7 +126,7 @@ export function endOwnershipOfRemovedMember(store: Store, member: number): void 
  * Ends the WebSocket ownership of replicas that committed no batch for SILENT_OWNER_REPLICA_TIMEOUT_MS. The
  * state machine calls this once per second.
  */
-export function expireWebPeerOwnerships(store: Store): void {
+export function expireOwnerships(store: Store): void {
   const c = store.controlWords
   if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return
   for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {

@@ -27,15 +27,9 @@ import {
   unregisterIdentityTag,
 } from './dual-stack.ts'
 import { passkeyPeersOf } from './passkey-peers.ts'
-import { allocateWebPeerOwnerBit, webPeerOwnerBitOfMember } from './socket-owners.ts'
+import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
-import {
-  clearWebPeers,
-  hasWebPeers,
-  putWebPeer,
-  removeOwnerReplicaFromPeer,
-  removeStoredWebPeer,
-} from './web-peers.ts'
+import { clearWebPeers, hasWebPeers, putWebPeer, removeOwner, removeStoredWebPeer } from './web-peers.ts'
 
 const {
   COMPLETED_EVENT_FLAG,
@@ -88,7 +82,7 @@ export class TableWriter {
     this.store = store
     this.accounting = new Accounting(
       store,
-      passkeyPeersOf(store, (infoHash, tag) => this.evictPeersByIdentityTag(infoHash, tag)),
+      passkeyPeersOf(store, (infoHash, tag) => this.evictByTag(infoHash, tag)),
     )
   }
 
@@ -180,7 +174,7 @@ export class TableWriter {
     if (!this.putPeer(k, record, 0, v6 ? 5 : 2)) return false
     // The peer's join was counted by its previous shard.
     s.incrementCounter('joins', joins - s.readCounter('joins'))
-    const family = this.loadEndpointAsLookupKey(record, 0)
+    const family = this.loadLookupKey(record, 0)
     const set = this.peerSetOffset(v6 ? s.extensionOffsetOf(k) : k, v6, (record[0]! & SEEDER_FLAG) !== 0)
     const unit = family.findByLookupKey(v6 ? s.extensionRecords : s.torrentRecords, set)
     family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey] = s.currentTimeBucket - age
@@ -190,19 +184,13 @@ export class TableWriter {
   private putPeer(k: number, words: Int32Array, at: number, hash: number): boolean {
     const s = this.store
     if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
-      this.loadEndpointAsLookupKey(words, at)
-      return putWebPeer(
-        s,
-        k,
-        words,
-        at,
-        allocateWebPeerOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation),
-      )
+      this.loadLookupKey(words, at)
+      return putWebPeer(s, k, words, at, allocateOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation))
     }
     const v6 = (words[at]! & IPV6_FLAG) !== 0
     const base = v6 ? s.ensureExtensionRecord(k) : k
     if (base < 0) return false
-    const family = this.loadEndpointAsLookupKey(words, at)
+    const family = this.loadLookupKey(words, at)
     const set = v6 ? s.extensionRecords : s.torrentRecords
     const seeder = (words[at]! & SEEDER_FLAG) !== 0
     let tag = identityTagOfRecord(words, at, hash)
@@ -226,7 +214,7 @@ export class TableWriter {
         tag = 0
         this.store.incrementCounter('tag_collisions')
       } else if (sameTag !== null) {
-        this.removeOldEndpointOfClient(k, v6, family, tag, sameTag)
+        this.removeOldEndpoint(k, v6, family, tag, sameTag)
         if (!known) wasSeeder = sameTag.seeder
         known = true
       }
@@ -284,7 +272,7 @@ export class TableWriter {
     return (
       this.isIdentifiedByPasskey(word0) ||
       hasSamePortAsLookupKey(family, unit) ||
-      hasSameAddressAsLookupKey(family, unit)
+      hasLookupAddress(family, unit)
     )
   }
 
@@ -294,13 +282,7 @@ export class TableWriter {
   }
 
   /** Removes the old entry of a client that has moved to the endpoint in `family.lookupKey`. */
-  private removeOldEndpointOfClient(
-    k: number,
-    v6: boolean,
-    family: PeerSetPool,
-    tag: number,
-    from: FoundPeer,
-  ): void {
+  private removeOldEndpoint(k: number, v6: boolean, family: PeerSetPool, tag: number, from: FoundPeer): void {
     unregisterIdentityTag(this.store, k, v6, tag, from.seeder, family.hashStoredKey(from.peerSlot))
     const set = v6 ? this.store.extensionRecords : this.store.torrentRecords
     const base = v6 ? this.store.extensionOffsetOf(k) : k
@@ -342,7 +324,7 @@ export class TableWriter {
     if (k < 0) return
     const base = v6 ? s.extensionOffsetOf(k) : k
     if (base < 0) return
-    const family = this.loadEndpointAsLookupKey(words, at)
+    const family = this.loadLookupKey(words, at)
     if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
       this.removeWebPeer(k, base, words, at)
       return
@@ -356,20 +338,13 @@ export class TableWriter {
       known = true
       this.removeLeavingPeer(k, v6, seeder, unit)
     }
-    if (!known)
-      this.removeStoppedPeerAtOldEndpoint(k, words[at]!, family, identityTagOfRecord(words, at, hash))
+    if (!known) this.stopAtOldEndpoint(k, words[at]!, family, identityTagOfRecord(words, at, hash))
     this.dropTorrentIfUnused(k)
   }
 
   private removeWebPeer(k: number, e: number, words: Int32Array, at: number): void {
     const s = this.store
-    const gone = removeOwnerReplicaFromPeer(
-      s,
-      e,
-      words,
-      at,
-      webPeerOwnerBitOfMember(s, this.batchMemberId, this.batchMemberIncarnation),
-    )
+    const gone = removeOwner(s, e, words, at, ownerBitOf(s, this.batchMemberId, this.batchMemberIncarnation))
     if (gone === null) return
     this.beginSwarmWrite(k)
     removeStoredWebPeer(s, e, gone.seeder, gone.unit)
@@ -387,7 +362,7 @@ export class TableWriter {
   }
 
   /** Removes a client that moved and sent `stopped` before any other announce from its new endpoint. */
-  private removeStoppedPeerAtOldEndpoint(k: number, word0: number, family: PeerSetPool, tag: number): void {
+  private stopAtOldEndpoint(k: number, word0: number, family: PeerSetPool, tag: number): void {
     const v6 = (word0 & IPV6_FLAG) !== 0
     const sameTag = tag === 0 ? null : findPeerByTag(this.store, k, v6, tag)
     if (sameTag !== null && this.isOldEndpointOfClient(family, sameTag.peerSlot, word0))
@@ -398,7 +373,7 @@ export class TableWriter {
    * Evicts the IPv4 and IPv6 peers with this identity tag from the torrent.
    * WebSocket peers are removed by the replica that holds their connection.
    */
-  private evictPeersByIdentityTag(infoHash: Int32Array, tag: number): void {
+  private evictByTag(infoHash: Int32Array, tag: number): void {
     const k = this.store.findTorrentOffset(infoHash, 0)
     if (k < 0) return
     for (const v6 of [false, true]) {
@@ -445,7 +420,7 @@ export class TableWriter {
    * Copies a change record's address and port into the `lookupKey` of the IPv4 or IPv6 peer pool, and returns
    * that pool.
    */
-  private loadEndpointAsLookupKey(words: Int32Array, at: number): PeerSetPool {
+  private loadLookupKey(words: Int32Array, at: number): PeerSetPool {
     const v6 = (words[at]! & IPV6_FLAG) !== 0
     const family = v6 ? this.store.peers6 : this.store.peers4
     const n = v6 ? 4 : 1
@@ -580,7 +555,7 @@ const hasSamePortAsLookupKey = (family: PeerSetPool, unit: number): boolean => {
 }
 
 /** True if the stored peer `unit` has the same address as `family.lookupKey`. */
-const hasSameAddressAsLookupKey = (family: PeerSetPool, unit: number): boolean => {
+const hasLookupAddress = (family: PeerSetPool, unit: number): boolean => {
   const q = unit * family.uint16sPerUnit
   for (let i = family.uint16sPerKey - 2; i >= 0; i--)
     if (family.unitUint16s[q + i] !== family.lookupKey[i]) return false

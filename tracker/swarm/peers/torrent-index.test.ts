@@ -6,16 +6,16 @@ import { test } from 'node:test'
 import { bootstrappedTable } from '../bootstrap.case.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { CTRL_INDEX_LOG2_SIZE_OFFSET, tableLimitsForMemory } from '../table/layout.ts'
-import { retiredTorrentIndexMemory } from './torrent-index.ts'
+import { retiredIndexMemory } from './torrent-index.ts'
 
 test('the memory of earlier, smaller torrent indexes stays zero, also during a resize', () => {
   const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))
   for (let n = 1; n <= 2500; n++) {
     const k = apply.tableWriter.createTorrent(Int32Array.of(n, 0, 0, 0, 0), 0)
     if (n % 7 === 0) apply.tableWriter.dropTorrent(k)
-    assert.ok(retiredTorrentIndexMemory(store).every((entry) => entry === 0))
+    assert.ok(retiredIndexMemory(store).every((entry) => entry === 0))
   }
-  assert.equal(retiredTorrentIndexMemory(store).length, 2 ** store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
+  assert.equal(retiredIndexMemory(store).length, 2 ** store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
 })
 
 test('restoring a snapshot does not write to the memory of earlier, smaller torrent indexes', () => {

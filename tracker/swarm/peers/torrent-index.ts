@@ -78,7 +78,7 @@ function migrateSlotsToNewIndex(store: Store): void {
  * Returns the part of the buffer that smaller, earlier tables used. It is all zeros and is never written
  * again.
  */
-export function retiredTorrentIndexMemory({ controlWords, torrentIndex }: Store): Int32Array {
+export function retiredIndexMemory({ controlWords, torrentIndex }: Store): Int32Array {
   return torrentIndex.subarray(
     0,
     2 ** (controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] || controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!),

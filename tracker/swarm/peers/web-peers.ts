@@ -110,7 +110,7 @@ function writePeerDetails(family: PeerSetPool, unit: number, words: Int32Array, 
  * `peers6.lookupKey`. If no live replica has one, returns the peer, which the caller must remove with
  * `removeStoredWebPeer` under the seqlock. Otherwise returns null.
  */
-export function removeOwnerReplicaFromPeer(
+export function removeOwner(
   store: Store,
   e: number,
   words: Int32Array,

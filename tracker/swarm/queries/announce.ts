@@ -416,7 +416,7 @@ export class Announcer {
     if ((families & 1) !== 0) {
       w.clientPeerSlot = v6 ? -1 : this.clientPeerSlot
       w.excludedIdentityTag = v6 ? this.clientIdentityTag(words, at) : 0
-      const max4 = e < 0 ? want : this.ipv4PeerCountForMixedResponse(k, e, want)
+      const max4 = e < 0 ? want : this.mixedIpv4Count(k, e, want)
       d = w.writeRandomPeers(s.peers4, this.torrentRecords, k + IPV4_LEECHER_SET_OFFSET, max4, out, d)
       this.ipv4PeersWritten = ((d - o) / 3) | 0
     }
@@ -442,7 +442,7 @@ export class Announcer {
   }
 
   /** Returns how many IPv4 peers to include in a response with both families. */
-  private ipv4PeerCountForMixedResponse(k: number, e: number, want: number): number {
+  private mixedIpv4Count(k: number, e: number, want: number): number {
     const T = this.torrentRecords
     const E = this.store.extensionRecords
     const n4 =

@@ -4,7 +4,7 @@
 // refreshes it periodically (`encodeRefreshIfDue`).
 
 import { encodePeerRefresh } from '../entries/refreshes.ts'
-import { webPeerOwnerBitOfMember } from '../peers/socket-owners.ts'
+import { ownerBitOf } from '../peers/socket-owners.ts'
 import {
   hasDifferentPeerIdPrefix,
   ownerReplicaMaskOf,
@@ -67,7 +67,7 @@ export class WebAnnouncer extends Announcer {
 
   /** The bit that marks WebSocket peers connected to this replica, or 0 if it has none. */
   get localReplicaOwnerBit(): number {
-    return webPeerOwnerBitOfMember(this.store, this.localMember.id, this.localMember.incarnation)
+    return ownerBitOf(this.store, this.localMember.id, this.localMember.incarnation)
   }
 
   /** Like `announce`, but for WebSocket peers. It never returns ANNOUNCE_RENEWS_TIMESTAMP. */

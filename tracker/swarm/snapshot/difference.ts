@@ -36,7 +36,7 @@ const MAX_LOST_PEERS_SHOWN_PER_TORRENT = 10
  * Returns the peers that would be lost and gained if the current tables, one per shard, were replaced by
  * `next`. Only `next` needs its hash key. `maxTorrents` limits the torrents that are listed as examples.
  */
-export function computeRestoreDifference(
+export function restoreDifference(
   current: readonly Store[],
   next: Store,
   maxTorrents: number,

@@ -6,7 +6,7 @@
 
 import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { rebuildDualStackState } from '../peers/dual-stack.ts'
-import { peerLifetimeInTimeBuckets } from '../peers/expiry.ts'
+import { lifetimeBuckets } from '../peers/expiry.ts'
 import type { TableWriter } from '../peers/table.ts'
 import { hasWebPeers } from '../peers/web-peers.ts'
 import { isTorrentAllowed } from '../table/access.ts'
@@ -92,7 +92,7 @@ class RestorePlan {
    * torrent is not in the backup or has already been restored.
    */
   private readonly restoredPeerCountsPlusOne: Uint32Array
-  private readonly addedPeersByAddressFamily = [0, 0]
+  private readonly addedByFamily = [0, 0]
   private lastTorrentNumber = -1
   private readonly routes: ShardRoutes
 
@@ -112,8 +112,8 @@ class RestorePlan {
   countPeersOfBackupRecord(chunk: Int32Array, at: number): void {
     const { store } = this.table
     if (!this.isRestored(chunk, at)) return
-    this.addedPeersByAddressFamily[0]! += chunk[at + 8]!
-    this.addedPeersByAddressFamily[1]! += chunk[at + 9]!
+    this.addedByFamily[0]! += chunk[at + 8]!
+    this.addedByFamily[1]! += chunk[at + 9]!
     if ((chunk[at]! & CONTINUES_TORRENT_FLAG) === 0) {
       const k = store.findTorrentOffset(chunk, at + 1)
       this.lastTorrentNumber = k < 0 ? -1 : k / TORRENT_RECORD_WORDS
@@ -138,10 +138,7 @@ class RestorePlan {
     const { pages4, pages6 } = buffers.limits
     const room = (family: PeerSetPool, added: number, pages: number): boolean =>
       family.storedPeerOrTagCount + added <= pages * UNITS_PER_PAGE * MAX_FILL_FOR_ONE_PASS_RESTORE
-    return (
-      room(peers4, this.addedPeersByAddressFamily[0]!, pages4) &&
-      room(peers6, this.addedPeersByAddressFamily[1]!, pages6)
-    )
+    return room(peers4, this.addedByFamily[0]!, pages4) && room(peers6, this.addedByFamily[1]!, pages6)
   }
 
   /**
@@ -178,7 +175,7 @@ class SwarmBuilder {
 
   constructor(table: TableWriter) {
     this.table = table
-    this.peerLifetimeBuckets = peerLifetimeInTimeBuckets(table.store)
+    this.peerLifetimeBuckets = lifetimeBuckets(table.store)
   }
 
   /** Starts restoring one torrent from its backup record. Returns false if the torrent table is full. */

@@ -8,7 +8,7 @@
 // LAST_CHUNK_MARKER chunk holds the number of chunks.
 
 import { buildCredentialIndexes, clearCredentialIndexes } from '../credentials/record-writer.ts'
-import { retiredTorrentIndexMemory } from '../peers/torrent-index.ts'
+import { retiredIndexMemory } from '../peers/torrent-index.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { COW_BLOCK_BYTES } from '../table/cow.ts'
 import {
@@ -227,7 +227,7 @@ export const isPendingRestoreChunk = (chunk: Uint8Array): boolean =>
   chunk[4] === PENDING_RESTORE_CHUNK_MARKER && chunk[5] === 0
 
 /** Returns the table limits from a snapshot's first chunk. */
-export function readTableLimitsOfSnapshot(first: Uint8Array): TableLimits {
+export function readSnapshotLimits(first: Uint8Array): TableLimits {
   const { buffer, data } = verifyAndDecodeChunk(first)
   if (buffer !== FIRST_CHUNK_MARKER)
     throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
@@ -293,7 +293,7 @@ export class SnapshotRestorer {
     Atomics.store(this.store.controlWords, CTRL_SHARD_SEQLOCK_OFFSET, 0)
     // Do not clear the memory of earlier, smaller torrent indexes. It is already zero, and writing it would
     // make it resident again.
-    const outgrown = retiredTorrentIndexMemory(this.store).byteLength
+    const outgrown = retiredIndexMemory(this.store).byteLength
     usedBytesPerBuffer(this.store).forEach((used, i) => {
       this.tableBufferViews[i]!.fill(
         0,

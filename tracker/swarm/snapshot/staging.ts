@@ -68,7 +68,7 @@ export class RestoreStaging {
    * Drops the in-memory copies of the staged restore chunks. Their log entries are on disk by now, so they
    * can be reread from the Raft log.
    */
-  dropInMemoryChunkCopies(): void {
+  dropChunkCopies(): void {
     for (let i = this.stagedChunks.length - 1; i >= 0; i--) {
       const item = this.stagedChunks[i]!
       if (item.words === null || item.logIndex === 0) return

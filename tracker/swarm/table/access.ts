@@ -82,7 +82,7 @@ export function changeAccessList(
   if (revision !== 0 && revision <= now) return false
   const adding = operation === 'replace' || operation === 'add' ? hashes.length / 5 : 0
   const limit = store.buffers.limits.access
-  if (countEntriesKeptByOperation(store, list, operation) + adding > limit) return false
+  if (countKeptEntries(store, list, operation) + adding > limit) return false
   Atomics.add(store.controlWords, SEQLOCK_OFFSET, 1)
   if (
     operation === 'replace' ||
@@ -107,7 +107,7 @@ export function changeAccessList(
   return true
 }
 
-function countEntriesKeptByOperation(store: Store, list: AccessList, operation: AccessOperation): number {
+function countKeptEntries(store: Store, list: AccessList, operation: AccessOperation): number {
   const other = store.controlWords[ENTRY_COUNTS_BASE_OFFSET + (list === ALLOW_LIST ? DENY_LIST : ALLOW_LIST)]!
   return operation === 'replace' || operation === 'off'
     ? other

@@ -155,9 +155,9 @@ export class PeerSetPool {
     const tail = lookupKey[at]! | (lookupKey[at + 1]! << 16)
     const end = first + count
     for (
-      let unit = this.findPeerOrTagContainingWord(first, end, at, tail);
+      let unit = this.findByWord(first, end, at, tail);
       unit >= 0;
-      unit = this.findPeerOrTagContainingWord(unit + 1, end, at, tail)
+      unit = this.findByWord(unit + 1, end, at, tail)
     ) {
       let j = 0
       while (j < at && unitUint16s[unit * uint16sPerUnit + j] === lookupKey[j]) j++
@@ -170,7 +170,7 @@ export class PeerSetPool {
    * Returns the first unit (stored peer or tag) in [from, end) that contains the 32-bit `word` at the 16-bit
    * offset `at`, or -1. Also returns -1 if the range is out of bounds.
    */
-  findPeerOrTagContainingWord(from: number, end: number, at: number, word: number): number {
+  findByWord(from: number, end: number, at: number, word: number): number {
     const { unitDataView, uint16sPerUnit } = this
     if (!(from >= 0 && end * uint16sPerUnit <= this.unitUint16s.length)) return -1
     const step = uint16sPerUnit << 1
@@ -200,9 +200,9 @@ export class PeerSetPool {
     const end = first + n
     const tail = (address >>> 16) | (port << 16)
     for (
-      let unit = this.findPeerOrTagContainingWord(first, end, 1, tail);
+      let unit = this.findByWord(first, end, 1, tail);
       unit >= 0;
-      unit = this.findPeerOrTagContainingWord(unit + 1, end, 1, tail)
+      unit = this.findByWord(unit + 1, end, 1, tail)
     )
       if (w[unit * 3] === address) return unit
     return -1

@@ -184,14 +184,14 @@ export class Store {
    * (tracker/swarm/machine/prefetch.ts).
    */
   findTorrentOffset(words: Int32Array, at: number, guess = -1): number {
-    return guess >= 0 && this.torrentRecordHasInfoHash(guess, words, at) ? guess : this.searchIndex(words, at)
+    return guess >= 0 && this.hasInfoHash(guess, words, at) ? guess : this.searchIndex(words, at)
   }
 
   /**
    * True if the torrent record `k` is in use and has the info_hash at words[at]. It loads the seqlock
    * sequence first, because the record may be reused for another torrent at any time.
    */
-  private torrentRecordHasInfoHash(k: number, words: Int32Array, at: number): boolean {
+  private hasInfoHash(k: number, words: Int32Array, at: number): boolean {
     const T = this.torrentRecords
     this.lastLookupSeqlockValue = Atomics.load(T, k + TORRENT_SEQLOCK_OFFSET)
     const head = (T[k]! ^ words[at]!) | (T[k + 1]! ^ words[at + 1]!) | (T[k + 2]! ^ words[at + 2]!)
@@ -220,7 +220,7 @@ export class Store {
       const entry = index[base + slot]!
       if (entry === 0) return -1
       const k = (entry - 1) * TORRENT_RECORD_WORDS
-      if (entry > 0 && T[k] === words[at] && this.torrentRecordHasInfoHash(k, words, at)) return k
+      if (entry > 0 && T[k] === words[at] && this.hasInfoHash(k, words, at)) return k
       slot = (slot + 1) & mask
     }
     return -1

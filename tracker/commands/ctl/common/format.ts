@@ -85,7 +85,7 @@ export function formatStatusTable({
       'member',
       [
         `${member.name || '?'}${formatMemberIdSuffix(member)}`,
-        ...memberRoleAndHealthPhrases(member, raft?.leaderId ?? 0n),
+        ...describeMember(member, raft?.leaderId ?? 0n),
       ].join(', '),
     ]),
     ...announceTierRows({ raft, publicUrls }, announcePortsOf({ udpPort, httpPort, httpsOnly })),
@@ -135,7 +135,7 @@ function announceTierRows(
 }
 
 /** Returns phrases that describe a member's role and health. */
-const memberRoleAndHealthPhrases = (m: Member, leader: bigint): string[] => [
+const describeMember = (m: Member, leader: bigint): string[] => [
   m.voter ? 'voter' : 'learner',
   ...(m.id === leader ? ['leader'] : []),
   ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),

@@ -150,13 +150,10 @@ export async function checkMemberConnections(
   )
   if (disconnected.length === 0)
     connectionFindings.push(goodFinding(`connected to ${others.map((m) => m.name).join(', ')}`))
-  return [
-    ...connectionFindings,
-    ...(await Promise.all(others.flatMap((m) => checkMemberHostnameResolves(m, find)))).flat(),
-  ]
+  return [...connectionFindings, ...(await Promise.all(others.flatMap((m) => checkHostname(m, find)))).flat()]
 }
 
-function checkMemberHostnameResolves(
+function checkHostname(
   { address }: Member,
   find: (host: string) => Promise<unknown>,
 ): Promise<DoctorFinding[]>[] {

@@ -19,14 +19,14 @@ import { type AnnounceQuery, swapBytes32 } from './query.ts'
  * Encodes an announce as a binary record for the Raft log. `passkeyNumber` identifies the credential that
  * authorized it, or is 0. `details` is true if the tracker stores peer_id, key and byte counts for all peers.
  */
-export function writeAnnounceChangeRecord(
+export function writeChangeRecord(
   record: Int32Array,
   query: AnnounceQuery,
   { v6, words }: ClientAddress,
   passkeyNumber: number,
   details: boolean,
 ): void {
-  const { peerId: id, infoHashWords, key, downloadedLeftUploadedWords } = query
+  const { peerId: id, infoHashWords, key, transferWords } = query
   const detailed = details || passkeyNumber !== 0
   const flags =
     (v6 ? IPV6_FLAG : 0) |
@@ -40,5 +40,5 @@ export function writeAnnounceChangeRecord(
   if (!detailed) return
   for (let i = 0; i < 5; i++) record[CHANGE_PEER_DETAILS_OFFSET + i] = id[i]!
   record[CHANGE_PEER_DETAILS_OFFSET + 5] = key
-  for (let i = 0; i < 6; i++) record[CHANGE_PEER_DETAILS_OFFSET + 6 + i] = downloadedLeftUploadedWords[i]!
+  for (let i = 0; i < 6; i++) record[CHANGE_PEER_DETAILS_OFFSET + 6 + i] = transferWords[i]!
 }

@@ -67,7 +67,7 @@ test('parses every field of a generated announce query', () => {
           wire.writeBigUInt64BE(amount, i * 8)
         })
         wire.writeUInt32BE(key, 24)
-        assert.equal(hex(query.downloadedLeftUploadedWords), wire.subarray(0, 24).toString('hex'))
+        assert.equal(hex(query.transferWords), wire.subarray(0, 24).toString('hex'))
         assert.equal(query.key, wire.readInt32LE(24))
       },
     ),
@@ -195,9 +195,9 @@ test('a reused parser keeps no field from the previous announce', () => {
     `${INFO_HASH_PARAMETER}&${PEER_ID_PARAMETER}&port=6881&key=ffffffff&numwant=7&compact=0&no_peer_id=1&uploaded=9&event=stopped`,
   )
   assert.equal(parseAnnounceQuery(`${INFO_HASH_PARAMETER}&${PEER_ID_PARAMETER}&port=6881`), null)
-  const { changeKindAndFlags, key, numwant, compact, noPeerId, downloadedLeftUploadedWords } = query
+  const { changeKindAndFlags, key, numwant, compact, noPeerId, transferWords } = query
   assert.deepEqual(
-    [changeKindAndFlags, key, numwant, compact, noPeerId, ...downloadedLeftUploadedWords],
+    [changeKindAndFlags, key, numwant, compact, noPeerId, ...transferWords],
     [KIND_PUT_PEER, 0, -1, true, false, 0, 0, 0, 0, 0, 0],
   )
 })

@@ -73,7 +73,7 @@ export class AnnounceQuery {
   compact = true
   noPeerId = false
   /** The byte counts `downloaded`, `left` and `uploaded`, each as a big-endian 64-bit number (BEP 15). */
-  readonly downloadedLeftUploadedWords = new Int32Array(6)
+  readonly transferWords = new Int32Array(6)
   /** The request's passkey or signature. */
   readonly credential = new PresentedCredential()
 
@@ -115,8 +115,8 @@ export class AnnounceQuery {
     this.compact = true
     this.noPeerId = true
     for (const [i, amount] of [downloaded, left ?? 0n, uploaded].entries()) {
-      this.downloadedLeftUploadedWords[i * 2] = swapBytes32(Number(amount >> 32n))
-      this.downloadedLeftUploadedWords[i * 2 + 1] = swapBytes32(Number(amount & 0xffffffffn))
+      this.transferWords[i * 2] = swapBytes32(Number(amount >> 32n))
+      this.transferWords[i * 2 + 1] = swapBytes32(Number(amount & 0xffffffffn))
     }
     this.changeKindAndFlags =
       (event === 'stopped' ? KIND_REMOVE_PEER : KIND_PUT_PEER) |
@@ -135,7 +135,7 @@ export class AnnounceQuery {
     this.numwant = -1
     this.compact = true
     this.noPeerId = false
-    this.downloadedLeftUploadedWords.fill(0)
+    this.transferWords.fill(0)
     this.infoHashParameterCount = 0
     this.peerIdParameterCount = 0
     this.oneIfLeecher = 1
@@ -147,11 +147,7 @@ export class AnnounceQuery {
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
       let error: QueryError | null
-      if (
-        !lastParameterHadPercentSign ||
-        text.startsWith('info_hash=', at) ||
-        text.startsWith('peer_id=', at)
-      )
+      if (!hadPercentSign || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
         error = this.parseParameter(text, at, next)
       else {
         const decoded = percentDecodeParameter(text.slice(at, next))
@@ -189,18 +185,16 @@ export class AnnounceQuery {
         break
       case 0x6c: // l
         if (text.startsWith('left=', at)) {
-          const left = parseByteCount64(text, at + 5, next, this.downloadedLeftUploadedWords, 2)
+          const left = parseByteCount64(text, at + 5, next, this.transferWords, 2)
           // Treat an empty or non-numeric `left` parameter as absent.
           if (left >= 0) this.oneIfLeecher = left
         }
         break
       case 0x64: // d
-        if (text.startsWith('downloaded=', at))
-          parseByteCount64(text, at + 11, next, this.downloadedLeftUploadedWords, 0)
+        if (text.startsWith('downloaded=', at)) parseByteCount64(text, at + 11, next, this.transferWords, 0)
         break
       case 0x75: // u
-        if (text.startsWith('uploaded=', at))
-          parseByteCount64(text, at + 9, next, this.downloadedLeftUploadedWords, 4)
+        if (text.startsWith('uploaded=', at)) parseByteCount64(text, at + 9, next, this.transferWords, 4)
         break
       case 0x65: // e
         if (text.startsWith('event=stopped', at)) this.isStoppedEvent = next === at + 13
@@ -259,7 +253,7 @@ export class ScrapeQuery {
       let last = next
       if (!text.startsWith('info_hash=', at)) {
         value = -1
-        if (lastParameterHadPercentSign) {
+        if (hadPercentSign) {
           decoded = percentDecodeParameter(text.slice(at, next))
           if (decoded.startsWith('info_hash=')) value = 10
           last = decoded.length
@@ -281,14 +275,14 @@ const queryEndsInSignature = (text: string, end: number): boolean =>
   text.startsWith(MAC_PARAMETER_PREFIX, end - SIGNATURE_LENGTH - MAC_PARAMETER_PREFIX.length)
 
 /** True if the query parameter that `endOfParameter` last scanned contains a percent sign. */
-let lastParameterHadPercentSign = false
+let hadPercentSign = false
 
 function endOfParameter(text: string, from: number, end: number): number {
-  lastParameterHadPercentSign = false
+  hadPercentSign = false
   for (let at = from; at < end; at++) {
     const code = text.charCodeAt(at)
     if (code === AMPERSAND) return at
-    if (code === PERCENT) lastParameterHadPercentSign = true
+    if (code === PERCENT) hadPercentSign = true
   }
   return end
 }

@@ -13,7 +13,7 @@ import type { SwarmCounts } from './responses.ts'
 /** Maximum number of torrents in a full scrape. That many take about 8 MiB and 0.1 s. */
 export const MAX_FULL_SCRAPE_TORRENTS = 100_000
 
-function swarmCountsForInfoHashAt(announcer: Announcer, hashes: Int32Array, at: number): SwarmCounts {
+function swarmCountsAt(announcer: Announcer, hashes: Int32Array, at: number): SwarmCounts {
   announcer.scrape(hashes, at)
   const { seeders, leechers, completed } = announcer
   return { seeders, leechers, completed }
@@ -27,7 +27,7 @@ export const swarmCountsInRequestOrder = (
   announcer: Announcer,
   { infoHashCount, infoHashWords }: ScrapeQuery,
 ): SwarmCounts[] =>
-  Array.from({ length: infoHashCount }, (_, i) => swarmCountsForInfoHashAt(announcer, infoHashWords, i * 5))
+  Array.from({ length: infoHashCount }, (_, i) => swarmCountsAt(announcer, infoHashWords, i * 5))
 
 /**
  * Keys the counts of consecutive info_hashes by info_hash, with one character per byte. Omits null counts.
@@ -58,6 +58,6 @@ export function scrapeAllTorrents(
   const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS
   for (let k = 0; k < top; k += TORRENT_RECORD_WORDS)
     if (torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1 && isIncluded(torrentRecords, k))
-      files.set(infoHashAsLatin1At(bytes, k), swarmCountsForInfoHashAt(announcer, torrentRecords, k))
+      files.set(infoHashAsLatin1At(bytes, k), swarmCountsAt(announcer, torrentRecords, k))
   return files
 }

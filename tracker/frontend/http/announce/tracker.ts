@@ -48,7 +48,7 @@ import type { PresentedCredential } from '../../auth/presented-credential.ts'
 import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
 import { addressClassOf, type ClientAddress } from '../common/address.ts'
 import type { HttpCounts } from '../common/counters.ts'
-import { writeAnnounceChangeRecord } from './change-record.ts'
+import { writeChangeRecord } from './change-record.ts'
 import type { FailureKind, RequestCodec } from './codec.ts'
 import { IntervalJitter } from './interval-jitter.ts'
 import type { AnnounceAwaitingCommit, DeferredAnnounce, ResponseRecipient } from './pending-request.ts'
@@ -98,7 +98,7 @@ const MAX_RESPONSE_BUILD_ATTEMPTS = 16
 
 export type HttpTrackerOptions = {
   readonly store: Store
-  readonly replicaStatus: SharedReplicaState
+  readonly servingState: SharedReplicaState
   readonly changeRingBuffers: FrontEndRingBuffers
   readonly httpCounters: HttpCounts
   readonly stallDetector: StallDetector
@@ -137,19 +137,17 @@ export class HttpTracker {
   private readonly peerExpiryRefreshRing: WordRing
   private readonly admission: ChangeAdmission | null
   private readonly topTalkers: TopTalkersSampler | null
-  readonly announcesAwaitingCommit: PendingChanges<AnnounceAwaitingCommit>
+  readonly pendingChanges: PendingChanges<AnnounceAwaitingCommit>
   private readonly announceQuery = new AnnounceQuery()
   private readonly scrapeQuery = new ScrapeQuery()
   /**
    * The current announce, encoded for the Raft log. It is sent to the replica thread only if it changes the
    * swarm.
    */
-  private readonly announceEncodedForRaftLog = new Int32Array(
-    new SharedArrayBuffer(WORDS_PER_CHANGE_RECORD * 4),
-  )
-  private readonly responsePeersUint16View = new Uint16Array(PEER_BUFFER_BYTES / 2)
-  private readonly compactResponsePeerBytes = Buffer.from(this.responsePeersUint16View.buffer)
-  private readonly responsePeerTableHandles = new Int32Array(MAX_PEERS_PER_RESPONSE)
+  private readonly record = new Int32Array(new SharedArrayBuffer(WORDS_PER_CHANGE_RECORD * 4))
+  private readonly peerWords16 = new Uint16Array(PEER_BUFFER_BYTES / 2)
+  private readonly peerBytes = Buffer.from(this.peerWords16.buffer)
+  private readonly peerHandles = new Int32Array(MAX_PEERS_PER_RESPONSE)
   private readonly peerIdWords = new Int32Array(5)
   private readonly peerIdBytes = Buffer.from(this.peerIdWords.buffer)
   private settings: Settings
@@ -157,7 +155,7 @@ export class HttpTracker {
   private currentRequestCodec: RequestCodec | null = null
   private stopping = false
   private requestsAwaitingLeader: RequestAwaitingLeader[] = []
-  private announceSequencesToRetry: number[] = []
+  private retrySequences: number[] = []
   private readonly intervalJitter: IntervalJitter
   private readonly lonelyPeers: LonelyPeerIntervals
   private readonly deniedNetworks: DeniedNetworks
@@ -171,15 +169,15 @@ export class HttpTracker {
     this.announcer = new Announcer(options.store, options.randomSeed)
     this.authenticator = new Authenticator(options.store)
     this.peerExpiryRefreshRing = new WordRing(options.changeRingBuffers.peerRefreshRingBuffer)
-    this.announcesAwaitingCommit = new PendingChanges<AnnounceAwaitingCommit>(options.changeRingBuffers)
+    this.pendingChanges = new PendingChanges<AnnounceAwaitingCommit>(options.changeRingBuffers)
     this.intervalJitter = new IntervalJitter(options.randomSeed)
-    this.lonelyPeers = new LonelyPeerIntervals(options.replicaStatus, options.randomSeed)
+    this.lonelyPeers = new LonelyPeerIntervals(options.servingState, options.randomSeed)
     this.deniedNetworks = options.deniedNetworks
     this.topTalkers = options.topTalkers === undefined ? null : new TopTalkersSampler(options.topTalkers)
     this.admission = createChangeAdmission({
       store: options.store,
       changesPerSecond: options.floodThreshold ?? 0,
-      maxPendingChanges: this.announcesAwaitingCommit.changeRing.slotCount,
+      maxPendingChanges: this.pendingChanges.changeRing.slotCount,
       seed: options.randomSeed,
     })
     this.settings = options.store.settings
@@ -198,7 +196,7 @@ export class HttpTracker {
   }
 
   /** Number of requests that wait for a leader. */
-  get requestsAwaitingLeaderCount(): number {
+  get waitingRequestCount(): number {
     return this.requestsAwaitingLeader.length
   }
 
@@ -218,14 +216,14 @@ export class HttpTracker {
     nowMs: number,
     arrivedAtMs = this.options.stallDetector.arrivalTimeMs(nowMs),
   ): boolean {
-    const { replicaStatus, httpCounters } = this.options
+    const { servingState, httpCounters } = this.options
     this.currentRequestCodec = responder.codec
     if (announceOrScrape === ANNOUNCE_REQUEST) httpCounters.announces++
     else httpCounters.scrapes++
-    if (this.stopping || replicaStatus.state === STOPPING)
+    if (this.stopping || servingState.state === STOPPING)
       return this.respondUnavailable('tracker is stopping')
     if (this.countIfExpired(nowMs, arrivedAtMs)) return this.respondUnavailable(REQUEST_EXPIRED_MESSAGE)
-    this.hasLease = replicaStatus.canServeReads(nowMs)
+    this.hasLease = servingState.canServeReads(nowMs)
     this.currentArrivedAtMs = arrivedAtMs
     if (this.hasLease || this.isSharded)
       return announceOrScrape === ANNOUNCE_REQUEST
@@ -261,7 +259,7 @@ export class HttpTracker {
     responder: ResponseRecipient,
     nowMs: number,
   ): boolean {
-    const { announceQuery: query, announceEncodedForRaftLog: record, options } = this
+    const { announceQuery: query, record, options } = this
     const queryError =
       this.currentRequestCodec === null
         ? query.parse(text, from, end)
@@ -277,12 +275,7 @@ export class HttpTracker {
       return this.respondWithFailure(NO_FORWARDED_ADDRESS_MESSAGE, 60, 'noClientAddress')
     }
     const denied = this.deniedNetworks.denies(peer.v6, peer.words)
-    this.topTalkers?.recordAnnounce(
-      peer.v6,
-      peer.words,
-      query.infoHashWords,
-      this.actionForTopTalkerStats(peer, denied),
-    )
+    this.topTalkers?.recordAnnounce(peer.v6, peer.words, query.infoHashWords, this.talkerAction(peer, denied))
     if (denied) {
       options.httpCounters.deniedNetwork++
       return this.respondWithFailure('your network is denied here', 60, 'forbidden')
@@ -298,7 +291,7 @@ export class HttpTracker {
       return this.respondWithFailure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
     }
     const passkeyNumber = this.authenticator.admittedCredentialNumber
-    writeAnnounceChangeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
+    writeChangeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
     const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
     const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS_PER_RESPONSE)
     return this.executeAnnounce(peer, responder, numwant, nowMs)
@@ -311,12 +304,12 @@ export class HttpTracker {
     numwant: number,
     nowMs: number,
   ): boolean {
-    const { announceQuery: query, announceEncodedForRaftLog: record, announcer, options } = this
-    const { responsePeersUint16View: peers } = this
+    const { announceQuery: query, record, announcer, options } = this
+    const { peerWords16: peers } = this
     const queue = options.shards?.queue
     if (!this.hasLease || queue?.admitLocalAnnounce(record, CHANGE_INFO_HASH_OFFSET) === false)
       return this.forwardCurrentAnnounce(peer, responder, numwant)
-    const handles = query.compact ? null : this.responsePeerTableHandles
+    const handles = query.compact ? null : this.peerHandles
     const decision = announcer.announce(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles)
     if (queue?.servesAdmittedAnnounce === false) return this.forwardCurrentAnnounce(peer, responder, numwant)
     if (decision === ANNOUNCE_DENIED) {
@@ -337,7 +330,7 @@ export class HttpTracker {
   ): boolean {
     const { compact, noPeerId } = this.announceQuery
     const announce = { responder, client, numwant, wantsCompactPeers: compact, wantsPeerIds: !noPeerId }
-    return this.forwardAnnounce(this.announceEncodedForRaftLog, 0, announce, this.currentArrivedAtMs)
+    return this.forwardAnnounce(this.record, 0, announce, this.currentArrivedAtMs)
   }
 
   /** Forwards the announce whose change record is at words[at]. Returns true if it has failed already. */
@@ -377,7 +370,7 @@ export class HttpTracker {
     const body = Buffer.from(response.buffer, 0, response[0]! * 4).subarray(records.RESPONSE_HEADER_WORDS * 4)
     const idsAt = records.peerWordCount(ipv4PeersWritten, ipv6PeersWritten) * 4
     const ids = body.length > idsAt ? body.toString('latin1', idsAt).match(/.{20}/gs) : null
-    body.copy(this.compactResponsePeerBytes, 0, 0, idsAt)
+    body.copy(this.peerBytes, 0, 0, idsAt)
     Object.assign(this.announcer, swarmCountsOf(response), { ipv4PeersWritten, ipv6PeersWritten })
     this.respondToAnnounce(announce.client, announce.wantsCompactPeers, ids ?? false, detail)
     return true
@@ -405,11 +398,11 @@ export class HttpTracker {
     numwant: number,
     nowMs: number,
   ): boolean {
-    const { announceQuery: query, announceEncodedForRaftLog: record, admission, announcer } = this
+    const { announceQuery: query, record, admission, announcer } = this
     const { httpCounters } = this.options
     const isStorable = query.port !== 0 || announcer.needsCommitWithoutPort(record, 0)
     if (isStorable) {
-      admission?.beginBatch(nowMs, this.announcesAwaitingCommit.usedSlotCount)
+      admission?.beginBatch(nowMs, this.pendingChanges.usedSlotCount)
       const verdict =
         admission?.decide(record, 0, client.words[0]!, client.words[1]!, client.v6) ?? COMMIT_CHANGE
       if (verdict === COMMIT_CHANGE) return this.queueAnnounceForCommit(client, responder, numwant, nowMs)
@@ -419,8 +412,8 @@ export class HttpTracker {
       }
       httpCounters.notStored++
     } else httpCounters.portZero++
-    const handles = query.compact ? null : this.responsePeerTableHandles
-    const peers = this.responsePeersUint16View
+    const handles = query.compact ? null : this.peerHandles
+    const peers = this.peerWords16
     if (!announcer.buildResponse(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles))
       return this.respondUnavailable('tracker is busy')
     this.respondToAnnounce(
@@ -432,7 +425,7 @@ export class HttpTracker {
     return true
   }
 
-  private actionForTopTalkerStats({ v6, words }: ClientAddress, denied: boolean): number {
+  private talkerAction({ v6, words }: ClientAddress, denied: boolean): number {
     return denied
       ? DENIED_NETWORK
       : this.admission?.rateLimiter.isAddressLimited(words[0]!, words[1]!, v6) === true
@@ -467,7 +460,7 @@ export class HttpTracker {
     nowMs: number,
   ): boolean {
     const { options, announceQuery } = this
-    if (options.replicaStatus.diskFull) {
+    if (options.servingState.diskFull) {
       options.httpCounters.refusedFullDisk++
       return this.respondUnavailable('tracker cannot store this now, try again')
     }
@@ -481,7 +474,7 @@ export class HttpTracker {
       timedOut: false,
       responseBuildAttempts: 0,
     }
-    if (!this.announcesAwaitingCommit.tryAddChange(this.announceEncodedForRaftLog, change)) {
+    if (!this.pendingChanges.tryAddChange(this.record, change)) {
       options.httpCounters.pendingFull++
       return this.respondUnavailable('tracker is busy')
     }
@@ -500,7 +493,7 @@ export class HttpTracker {
 
   /** Returns the interval, before jitter, for the announce whose change record is at `words[at]`. */
   private intervalFor(words: Int32Array, at: number): number {
-    const { intervalSeconds } = this.options.replicaStatus
+    const { intervalSeconds } = this.options.servingState
     return this.announcer.isClientLonely
       ? this.lonelyPeers.intervalFor(words, at, intervalSeconds)
       : intervalSeconds
@@ -513,10 +506,10 @@ export class HttpTracker {
     peerIds: boolean | readonly string[],
     maxIntervalSeconds: number,
   ): void {
-    const { announcer, compactResponsePeerBytes, options } = this
+    const { announcer, peerBytes, options } = this
     const { ipv4PeersWritten, ipv6PeersWritten } = announcer
     const intervals = this.intervalJitter.nextJitteredIntervals(
-      options.replicaStatus.intervalSeconds,
+      options.servingState.intervalSeconds,
       maxIntervalSeconds,
       options.minIntervalSeconds,
     )
@@ -527,7 +520,7 @@ export class HttpTracker {
         announcer,
         intervals,
         client,
-        compactResponsePeerBytes,
+        peerBytes,
         ipv4PeersWritten,
         ipv6PeersWritten,
       )
@@ -536,14 +529,12 @@ export class HttpTracker {
     if (compact) {
       const end4 = ipv4PeersWritten * 6
       const peers6 =
-        ipv6PeersWritten === 0
-          ? ''
-          : compactResponsePeerBytes.toString('latin1', end4, end4 + ipv6PeersWritten * 18)
+        ipv6PeersWritten === 0 ? '' : peerBytes.toString('latin1', end4, end4 + ipv6PeersWritten * 18)
       this.lastResponseBody = compactAnnounceResponse(
         announcer,
         client.bencodedExternalIp,
         intervals,
-        compactResponsePeerBytes.toString('latin1', 0, end4),
+        peerBytes.toString('latin1', 0, end4),
         peers6,
       )
       return
@@ -557,7 +548,7 @@ export class HttpTracker {
       announcer,
       client.bencodedExternalIp,
       intervals,
-      compactResponsePeerBytes,
+      peerBytes,
       0,
       ipv4PeersWritten,
       ipv6PeersWritten,
@@ -573,7 +564,7 @@ export class HttpTracker {
     const ids: (string | null)[] = []
     for (let i = 0; i < count; i++)
       ids.push(
-        this.announcer.copyPeerId(this.responsePeerTableHandles[i]!, this.peerIdWords)
+        this.announcer.copyPeerId(this.peerHandles[i]!, this.peerIdWords)
           ? this.peerIdBytes.toString('latin1', 0, 20)
           : null,
       )
@@ -605,7 +596,7 @@ export class HttpTracker {
       return true
     if (this.isSharded) return this.forwardScrape(client, responder, all)
     if (!all)
-      return this.respondWithScrapeCounts(
+      return this.respondToScrape(
         scrapeQuery.infoHashBytes,
         swarmCountsInRequestOrder(this.announcer, scrapeQuery),
       )
@@ -636,7 +627,7 @@ export class HttpTracker {
     else
       void this.options
         .shards!.scrape(infoHashWords, infoHashCount, client, this.currentArrivedAtMs)
-        .then((counts) => this.respondLater(responder, () => this.respondWithScrapeCounts(hashes, counts)))
+        .then((counts) => this.respondLater(responder, () => this.respondToScrape(hashes, counts)))
     return false
   }
 
@@ -644,10 +635,7 @@ export class HttpTracker {
    * Null counts belong to an unavailable shard. A BEP 48 response omits those torrents. A codec's response
    * is a list in request order, so it fails.
    */
-  private respondWithScrapeCounts(
-    infoHashBytes: Uint8Array,
-    counts: readonly (SwarmCounts | null)[],
-  ): boolean {
+  private respondToScrape(infoHashBytes: Uint8Array, counts: readonly (SwarmCounts | null)[]): boolean {
     const codec = this.currentRequestCodec
     const available = counts.filter((swarm) => swarm !== null)
     if (available.length < counts.length && (codec !== null || available.length === 0))
@@ -685,20 +673,20 @@ export class HttpTracker {
   }
 
   /** Responds to every waiting announce for which the replica thread has reported a commit or a failure. */
-  respondToAnnouncesAfterCommit(): void {
-    const retries = this.announceSequencesToRetry
-    this.announceSequencesToRetry = []
+  respondAfterCommits(): void {
+    const retries = this.retrySequences
+    this.retrySequences = []
     for (const sequence of retries) this.onAnnounceCommitResult(sequence, APPLIED)
-    this.announcesAwaitingCommit.handleCommitResults(this.onAnnounceCommitResult)
+    this.pendingChanges.handleCommitResults(this.onAnnounceCommitResult)
   }
 
   private readonly onAnnounceCommitResult = (sequence: number, outcome: number): void => {
-    const { announcesAwaitingCommit, options } = this
-    const change = announcesAwaitingCommit.pendingChangeAt(sequence)
+    const { pendingChanges, options } = this
+    const change = pendingChanges.pendingChangeAt(sequence)
     if (change === null) return
     if (change.timedOut || change.responder.disconnected) {
       if (!change.timedOut) options.httpCounters.clientDisconnected++
-      announcesAwaitingCommit.releaseSlot(sequence)
+      pendingChanges.releaseSlot(sequence)
       return
     }
     this.currentRequestCodec = change.responder.codec
@@ -713,14 +701,14 @@ export class HttpTracker {
       options.httpCounters.pendingUnknown++
       this.respondUnavailable('tracker could not store this in time', 'unknown')
     }
-    announcesAwaitingCommit.releaseSlot(sequence)
+    pendingChanges.releaseSlot(sequence)
     change.responder.respond(this.lastResponseStatus, this.lastResponseBody)
   }
 
   /** Forwards an announce whose torrent has moved since it arrived. Returns true if it has failed already. */
   private forwardPendingAnnounce(sequence: number, change: AnnounceAwaitingCommit): boolean {
-    const { changeRing } = this.announcesAwaitingCommit
-    this.announcesAwaitingCommit.releaseSlot(sequence)
+    const { changeRing } = this.pendingChanges
+    this.pendingChanges.releaseSlot(sequence)
     return this.forwardAnnounce(changeRing.words, changeRing.at(sequence), change, change.submittedAtMs)
   }
 
@@ -729,8 +717,8 @@ export class HttpTracker {
    * kept modifying the swarm during the read; the next event loop iteration then retries.
    */
   private tryRespondAfterCommit(sequence: number, change: AnnounceAwaitingCommit): boolean {
-    const { changeRing } = this.announcesAwaitingCommit
-    const handles = change.wantsCompactPeers ? null : this.responsePeerTableHandles
+    const { changeRing } = this.pendingChanges
+    const handles = change.wantsCompactPeers ? null : this.peerHandles
     const at = changeRing.at(sequence)
     if (this.announcer.isTorrentDenied(changeRing.words, at)) {
       this.options.httpCounters.refusedAccess++
@@ -741,7 +729,7 @@ export class HttpTracker {
         at,
         change.numwant,
         BOTH_ADDRESS_FAMILIES_MASK,
-        this.responsePeersUint16View,
+        this.peerWords16,
         0,
         handles,
       )
@@ -751,11 +739,7 @@ export class HttpTracker {
       const verdict =
         this.authenticator.passkeyMode === PASSKEYS_OFF
           ? AUTH_ACCEPTED
-          : this.authenticator.authResultAfterAnnounceCommit(
-              changeRing.words,
-              at,
-              this.announcer.isClientInSwarm,
-            )
+          : this.authenticator.resultAfterCommit(changeRing.words, at, this.announcer.isClientInSwarm)
       if (!this.rejectIfUnauthorized(verdict))
         this.respondToAnnounce(
           change.client,
@@ -764,7 +748,7 @@ export class HttpTracker {
           this.intervalFor(changeRing.words, at),
         )
     } else if (++change.responseBuildAttempts < MAX_RESPONSE_BUILD_ATTEMPTS) {
-      this.announceSequencesToRetry.push(sequence)
+      this.retrySequences.push(sequence)
       return false
     } else this.respondUnavailable('tracker is busy')
     return true
@@ -775,22 +759,22 @@ export class HttpTracker {
    * read.
    */
   get hasResponsesToRetry(): boolean {
-    return this.announceSequencesToRetry.length > 0
+    return this.retrySequences.length > 0
   }
 
   /**
    * Processes waiting requests once this replica has a read lease again, and times out requests that waited
    * too long. Call several times per second.
    */
-  serveOrExpireWaitingRequests(nowMs: number): void {
-    const { replicaStatus, httpCounters, requestTimeoutMs } = this.options
+  processWaiting(nowMs: number): void {
+    const { servingState, httpCounters, requestTimeoutMs } = this.options
     this.settings = this.options.store.settings
     this.authenticator.refreshClock()
     this.topTalkers?.halveCountsIfDue(nowMs)
     this.admission?.reloadPeerLimit()
     if (
       this.requestsAwaitingLeader.length > 0 &&
-      (this.stopping || replicaStatus.state === STOPPING || replicaStatus.canServeReads(nowMs))
+      (this.stopping || servingState.state === STOPPING || servingState.canServeReads(nowMs))
     ) {
       const waiting = this.requestsAwaitingLeader
       this.requestsAwaitingLeader = []
@@ -828,7 +812,7 @@ export class HttpTracker {
       this.respondUnavailable('tracker has no leader now')
       responder.respond(this.lastResponseStatus, this.lastResponseBody)
     }
-    this.announcesAwaitingCommit.abandonTimedOutChanges(nowMs, requestTimeoutMs, ({ responder }) => {
+    this.pendingChanges.abandonTimedOutChanges(nowMs, requestTimeoutMs, ({ responder }) => {
       httpCounters.pendingTimedOut++
       if (responder.disconnected) return
       this.currentRequestCodec = responder.codec
@@ -870,7 +854,7 @@ export class HttpTracker {
   private respondWithFailure(reason: string, retryMinutes: number, cause: FailureKind): boolean {
     this.currentRequestCodec?.onFailed(cause, reason)
     const permanentSeconds = Math.max(
-      this.options.replicaStatus.intervalSeconds,
+      this.options.servingState.intervalSeconds,
       PERMANENT_FAILURE_RETRY_SECONDS,
     )
     const seconds = cause === 'unauthenticated' ? AUTH_FAILURE_RETRY_SECONDS : permanentSeconds

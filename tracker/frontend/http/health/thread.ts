@@ -52,7 +52,7 @@ let lastProbeResults: LivenessAndReadiness = {
 let statusRequestedAtMs = 0
 let statusReplyCallbacks: (() => void)[] = []
 
-function requestStatusFromMainThread(): void {
+function requestStatus(): void {
   if (statusRequestedAtMs !== 0) return
   statusRequestedAtMs = monotonicMs()
   postToMainThread({ kind: 'statusRequest' })
@@ -81,7 +81,7 @@ const refreshStatus = (): Promise<void> =>
       resolve()
     }
     statusReplyCallbacks.push(done)
-    requestStatusFromMainThread()
+    requestStatus()
   })
 
 function probeResult(path: string): ProbeResult {
@@ -174,7 +174,7 @@ async function listen(): Promise<void> {
     servers.push(server)
     bound = (server.address() as AddressInfo).port
   }
-  setInterval(requestStatusFromMainThread, STATUS_POLL_INTERVAL_MS)
+  setInterval(requestStatus, STATUS_POLL_INTERVAL_MS)
   postToMainThread({ kind: 'open', port: bound })
 }
 

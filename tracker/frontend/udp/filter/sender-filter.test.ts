@@ -63,7 +63,7 @@ function setUp(family: 4 | 6, floodChangesPerSecond = 1000) {
   }
   const dropDeniedNetworks = (...networks: string[]): void => {
     changeDeniedNetworks(store, 'add', 0, Buffer.concat(networks.map((text) => parseNetwork(text)!)))
-    senderFilter.reloadDenyListAndDecayTopTalkers(0)
+    senderFilter.runUpkeep(0)
   }
   return { counts, iterate, drainBacklog, dropDeniedNetworks }
 }

@@ -89,7 +89,7 @@ export class SenderFilter {
   }
 
   /** Reloads the denied networks and decays the statistics on the busiest senders. Call periodically. */
-  reloadDenyListAndDecayTopTalkers(nowMs: number): void {
+  runUpkeep(nowMs: number): void {
     this.topTalkers.halveCountsIfDue(nowMs)
     this.deniedNetworks.reloadIfChanged()
   }
@@ -124,7 +124,7 @@ export class SenderFilter {
 
   private dropDeniedNetworks(inbox: Inbox, n: number): void {
     for (let i = 0; i < n; i++) {
-      if (!this.isDenied(inbox, i, this.loadSenderAddressAndTestIpv6(inbox, i))) continue
+      if (!this.isDenied(inbox, i, this.loadSenderIsIpv6(inbox, i))) continue
       inbox.lengths[i * 16 + 14] = LENGTH_MARKING_DROPPED_DATAGRAM
       this.counts[DENIED_NETWORK]!++
     }
@@ -146,7 +146,7 @@ export class SenderFilter {
     for (let i = 0; i < n; i++) {
       if (lengths[i * 16 + 14]! < 0) continue
       const cost = datagramCostOf(lengths[i * 16 + 14]!)
-      const v6 = this.loadSenderAddressAndTestIpv6(inbox, i)
+      const v6 = this.loadSenderIsIpv6(inbox, i)
       const score = this.requestCountsBySender.addToSenderCount(
         this.senderAddressWord0,
         this.senderAddressWord1,
@@ -175,10 +175,10 @@ export class SenderFilter {
 
   /** Samples one datagram of the batch for the statistics on the busiest senders and torrents. */
   private sampleForTopTalkers(inbox: Inbox, n: number): void {
-    const weight = this.topTalkers.countRequestsAndGetSampleWeight(n)
+    const weight = this.topTalkers.nextSampleWeight(n)
     if (weight === 0) return
     const i = this.topTalkerSampleCounter++ % n
-    const v6 = this.loadSenderAddressAndTestIpv6(inbox, i)
+    const v6 = this.loadSenderIsIpv6(inbox, i)
     const { senderAddressWord0, senderAddressWord1 } = this
     const dropped = inbox.lengths[i * 16 + 14] === LENGTH_MARKING_DROPPED_DATAGRAM
     const action =
@@ -197,7 +197,7 @@ export class SenderFilter {
    * Loads the sender's IPv4 address, or the first 64 bits of its IPv6 address, into `senderAddressWord0` and
    * `senderAddressWord1`. Returns true for IPv6.
    */
-  private loadSenderAddressAndTestIpv6({ family, senders }: Inbox, i: number): boolean {
+  private loadSenderIsIpv6({ family, senders }: Inbox, i: number): boolean {
     const f = i * SOCKADDR_WORDS
     this.senderAddressWord1 = 0
     if (family === 4) this.senderAddressWord0 = senders[f + 1]!

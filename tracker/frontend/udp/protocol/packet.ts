@@ -128,8 +128,8 @@ export class PacketHandler {
   declare private readonly requestTimeoutMs: number
   declare private readonly admission: ChangeAdmission | null
   declare readonly forwarded: ForwardedRequests | null
-  declare private readonly maxIpv4PeersPerResponse: number
-  declare private readonly maxIpv6PeersPerResponse: number
+  declare private readonly maxIpv4Peers: number
+  declare private readonly maxIpv6Peers: number
   declare private readonly maxScrapeHashes: number
   declare private readonly authenticator: Authenticator
   declare private readonly passkeys: UdpPasskeyChecker
@@ -178,8 +178,8 @@ export class PacketHandler {
     this.requestTimeoutMs = options.requestTimeoutMs
     this.admission = options.admission
     this.forwarded = options.forwarded ?? null
-    this.maxIpv4PeersPerResponse = Math.floor((options.maxResponseBytes - 20) / 6)
-    this.maxIpv6PeersPerResponse = Math.floor((options.maxResponseBytes - 20) / 18)
+    this.maxIpv4Peers = Math.floor((options.maxResponseBytes - 20) / 6)
+    this.maxIpv6Peers = Math.floor((options.maxResponseBytes - 20) / 18)
     this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((options.maxResponseBytes - 8) / 12))
     this.prefetcher = new UdpPrefetcher(options)
     this.authenticator = new Authenticator(options.store)
@@ -211,8 +211,8 @@ export class PacketHandler {
     this.storesPeerDetails = this.currentPasskeyMode !== PASSKEYS_OFF || this.store.buffers.limits.details
     const { numwantDefault, numwantMax, allowPrivate } = this.store.settings
     this.numwantDefault = numwantDefault
-    this.maxNumwantIpv4 = Math.min(numwantMax, this.maxIpv4PeersPerResponse)
-    this.maxNumwantIpv6 = Math.min(numwantMax, this.maxIpv6PeersPerResponse)
+    this.maxNumwantIpv4 = Math.min(numwantMax, this.maxIpv4Peers)
+    this.maxNumwantIpv6 = Math.min(numwantMax, this.maxIpv6Peers)
     this.rejectPrivateIps = allowPrivate === 'off'
     this.admission?.reloadPeerLimit()
   }
@@ -334,11 +334,7 @@ export class PacketHandler {
     const kind = v6 ? classifyIpv6Address(a0, a1, a2, a3) : classifyIpv4Address(a0)
     if (!this.isRetryingDatagram) this.countAnnounce(kind)
     if (kind === BOGON_ADDRESS || (kind === PRIVATE_ADDRESS && this.rejectPrivateIps))
-      return this.writeRejectedAddressError(
-        outbox,
-        transaction,
-        addressRejectionMessage(kind, v6, [a0, a1, a2, a3]),
-      )
+      return this.writeAddressError(outbox, transaction, addressRejectionMessage(kind, v6, [a0, a1, a2, a3]))
 
     const maxPeers = v6 ? this.maxNumwantIpv6 : this.maxNumwantIpv4
     const numwant = swapBytes32(words[w + 23]!)
@@ -356,7 +352,7 @@ export class PacketHandler {
     const ring = this.changeRing.words
     const at = this.changeRing.at(this.changeRing.tail)
     ring[at + 1] = a0 | 0
-    if (v6) this.writeIpv6AddressWords1To3(ring, at, a1, a2, a3)
+    if (v6) this.writeIpv6Tail(ring, at, a1, a2, a3)
     ring[at + 5] = words[w + 4]!
     ring[at + 6] = words[w + 5]!
     ring[at + 7] = words[w + 6]!
@@ -371,7 +367,7 @@ export class PacketHandler {
       words[w + 13]!,
       key,
     )
-    if (this.storesPeerDetails) word0 |= this.passkeys.copyPeerDetailsToRecord(ring, at, words, w)
+    if (this.storesPeerDetails) word0 |= this.passkeys.copyPeerDetails(ring, at, words, w)
     ring[at] = word0
 
     return this.executeAnnounce(inbox, i, outbox, socket, want)
@@ -454,13 +450,13 @@ export class PacketHandler {
     const forwarded = this.forwarded!
     const length =
       forwarded.completedScrape === null
-        ? this.writeForwardedAnnounceResponse(forwarded.queue.response, forwarded.transactionId, outbox)
+        ? this.writeForwardedResponse(forwarded.queue.response, forwarded.transactionId, outbox)
         : forwarded.writeScrapeResponse(outbox)
     if (length > 0) forwarded.queueResponse(outbox, length)
     else this.counts[FORWARD_FAILURES]!++
   }
 
-  private writeForwardedAnnounceResponse(response: Int32Array, transaction: number, outbox: Outbox): number {
+  private writeForwardedResponse(response: Int32Array, transaction: number, outbox: Outbox): number {
     const status = response[records.RESPONSE_STATUS]!
     const detail = response[records.RESPONSE_DETAIL]!
     if (status === records.STATUS_DENIED)
@@ -516,7 +512,7 @@ export class PacketHandler {
   }
 
   /** Writes the last three words of an IPv6 address into a change record. For IPv4 they are never read. */
-  private writeIpv6AddressWords1To3(ring: Int32Array, at: number, a1: number, a2: number, a3: number): void {
+  private writeIpv6Tail(ring: Int32Array, at: number, a1: number, a2: number, a3: number): void {
     ring[at + 2] = a1
     ring[at + 3] = a2
     ring[at + 4] = a3
@@ -615,7 +611,7 @@ export class PacketHandler {
    * Writes the error response for a rejected client address. Errors are sent only to senders with a valid
    * connection ID.
    */
-  private writeRejectedAddressError(outbox: Outbox, transaction: number, reason: string): number {
+  private writeAddressError(outbox: Outbox, transaction: number, reason: string): number {
     return this.writeError(outbox, transaction, encodeMessage(reason), REJECTED_ADDRESS)
   }
 
@@ -647,13 +643,13 @@ export class PacketHandler {
     if (this.nowMs - pendingCommits.arrivedMs[slot]! > this.requestTimeoutMs) counts[COMMIT_TIMEOUTS]!++
     else if (outcome === MOVED) this.forwardPendingAnnounce(slot)
     else if (outcome === APPLIED) {
-      length = this.writeCommittedAnnounceResponse(slot, transaction, outbox)
+      length = this.writeCommittedResponse(slot, transaction, outbox)
       const infoHashAt = this.changeRing.at(slot) + CHANGE_INFO_HASH_OFFSET
       if (this.forwarded?.queue.servesTorrent(this.changeRing.words, infoHashAt) === false)
         return this.respondToCommitResult(slot, MOVED, outbox)
       if (length === 0) {
         counts[SWARM_READ_CONFLICTS]!++
-        pendingCommits.slotsAwaitingResponseRetry[pendingCommits.responseRetryCount++] = slot
+        pendingCommits.retrySlots[pendingCommits.responseRetryCount++] = slot
         return 0
       }
       counts[ANNOUNCES_COMMITTED]!++
@@ -674,7 +670,7 @@ export class PacketHandler {
    * Builds the response to a committed announce from the swarm table and returns its length. Returns 0 if the
    * replica thread was modifying the swarm.
    */
-  private writeCommittedAnnounceResponse(slot: number, transaction: number, outbox: Outbox): number {
+  private writeCommittedResponse(slot: number, transaction: number, outbox: Outbox): number {
     const { pendingCommits } = this
     const o = outbox.queuedCount * outbox.strideWords
     const at = this.changeRing.at(slot)
@@ -691,7 +687,7 @@ export class PacketHandler {
     )
     if (!found) return 0
     if (this.currentPasskeyMode !== PASSKEYS_OFF) {
-      const reason = this.authenticator.authResultAfterAnnounceCommit(
+      const reason = this.authenticator.resultAfterCommit(
         this.changeRing.words,
         at,
         this.announcer.isClientInSwarm,

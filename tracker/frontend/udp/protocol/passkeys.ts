@@ -99,7 +99,7 @@ export class UdpPasskeyChecker {
    * ring[at..], with the number of the last authenticated passkey. Returns the record flags that say which of
    * these fields are valid.
    */
-  copyPeerDetailsToRecord(ring: Int32Array, at: number, words: Int32Array, w: number): number {
+  copyPeerDetails(ring: Int32Array, at: number, words: Int32Array, w: number): number {
     for (let j = 0; j < 5; j++) ring[at + 11 + j] = words[w + 9 + j]!
     ring[at + 16] = words[w + 22]!
     for (let j = 0; j < 6; j++) ring[at + 17 + j] = words[w + 14 + j]!

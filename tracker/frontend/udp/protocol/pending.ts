@@ -28,7 +28,7 @@ export class PendingCommits {
    * Slots of committed announces whose swarm was being modified. Their responses are built in the next
    * iteration.
    */
-  declare readonly slotsAwaitingResponseRetry: Int32Array
+  declare readonly retrySlots: Int32Array
   responseRetryCount = 0
   /**
    * `oldestSequence` is the sequence number of the oldest announce that is still pending, and `nextSequence`
@@ -51,7 +51,7 @@ export class PendingCommits {
     this.socketIndexes = new Uint8Array(slots)
     this.arrivedMs = new Float64Array(slots)
     this.slotInUseFlags = new Uint8Array(slots)
-    this.slotsAwaitingResponseRetry = new Int32Array(slots)
+    this.retrySlots = new Int32Array(slots)
     this.slotMask = slots - 1
     this.capacity = slots - 1
     this.oldestSequence = first

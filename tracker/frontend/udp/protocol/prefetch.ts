@@ -63,7 +63,7 @@ export class UdpPrefetcher {
   /**
    * Loads the swarm data for up to `n` committed announces from sequence number `first` into the CPU cache.
    */
-  prefetchCommittedAnnounces(first: number, n: number): void {
+  prefetchCommitted(first: number, n: number): void {
     if (n < MIN_BATCH_TO_PREFETCH) return
     const { words } = this.changeRing
     for (let j = 0; j < Math.min(n, MAX_PREFETCH_BATCH); j++) {

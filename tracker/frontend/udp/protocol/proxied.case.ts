@@ -39,7 +39,7 @@ async function setUp(
   replica.start()
   const shared = {
     store: replica.storeBuffers,
-    replicaStatus: replica.replicaStatusBuffer,
+    servingState: replica.servingStateBuffer,
     ringBuffersByWorker,
   }
   const proxied = { ...listener, trustedNetworks: [] }

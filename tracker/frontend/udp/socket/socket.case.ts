@@ -65,7 +65,7 @@ async function setUp(
     hosts,
     port: 0,
     store: replica.storeBuffers,
-    replicaStatus: replica.replicaStatusBuffer,
+    servingState: replica.servingStateBuffer,
     ringBuffersByWorker,
     limits: { ...options.limits },
   })
@@ -84,7 +84,7 @@ async function tearDown(w: Fixture): Promise<void> {
   openFixtures.splice(openFixtures.indexOf(w), 1)
   for (const c of w.clients) c.close()
   w.replica.commitsPaused = false
-  w.replica.replicaStatus.setState(SERVING)
+  w.replica.servingState.setState(SERVING)
   await w.workers.stop()
   await w.replica.stop()
 }
@@ -230,7 +230,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     const c = await openClient(w)
     const lateClient = await UdpClient.open(LOOPBACK, w.workers.ports.udp)
     w.clients.push(lateClient)
-    w.replica.replicaStatus.setState(WAITING_FOR_LEADER_OR_LEASE)
+    w.replica.servingState.setState(WAITING_FOR_LEADER_OR_LEASE)
     const order: string[] = []
     const note = <T>(label: string, p: Promise<T>): Promise<T> =>
       p.then((value) => {
@@ -247,7 +247,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     assert.deepEqual(order, ['connect'])
     while (w.workers.counters().waitingNow !== 8) await new Promise(setImmediate)
     const responses = Promise.all([500, 501, 502, 503, 504, 505, 506].map((t) => c.waitForResponse(t)))
-    w.replica.replicaStatus.setState(SERVING)
+    w.replica.servingState.setState(SERVING)
     await scrape
     for (const response of await responses) assert.equal(response.kind, 'announce')
     await tearDown(w)
@@ -256,7 +256,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   test(`${name}: withholds responses while the read lease is expired`, async () => {
     const w = await setUp(traits, [LOOPBACK], { limits: { requestTimeoutMs: 60_000 } })
     const c = await openClient(w)
-    w.replica.replicaStatus.setLeaseUntil(0)
+    w.replica.servingState.setLeaseUntil(0)
     let hasResponse = false
     const scrape = c.scrape([hashFromNumber(8)]).finally(() => {
       hasResponse = true
@@ -264,7 +264,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     // The worker may have built the response before the read lease expired. It must still not send it.
     while (w.workers.counters().waited < 1) await new Promise(setImmediate)
     assert.equal(hasResponse, false)
-    w.replica.replicaStatus.setLeaseUntil(Infinity)
+    w.replica.servingState.setLeaseUntil(Infinity)
     assert.equal((await scrape).kind, 'scrape')
     await tearDown(w)
   })
@@ -305,7 +305,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     const responses = Promise.all([10, 11, 12].map((transaction) => c.waitForResponse(transaction)))
     w.replica.commitsPaused = false
     await responses
-    w.replica.replicaStatus.setDiskFull(true)
+    w.replica.servingState.setDiskFull(true)
     const full = await c.announce({ infoHash: hashFromNumber(10) })
     assert.match(full.kind === 'error' ? full.message : '', /try again/)
     await tearDown(w)
@@ -355,7 +355,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
       hosts: [LOOPBACK],
       port: w.workers.ports.udp,
       store: w.replica.storeBuffers,
-      replicaStatus: w.replica.replicaStatusBuffer,
+      servingState: w.replica.servingStateBuffer,
       ringBuffersByWorker: await Promise.all(producers),
     })
     await assert.rejects(again, (error) => {

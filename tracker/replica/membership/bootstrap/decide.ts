@@ -147,7 +147,7 @@ const decideClusterCreation = ({
   if (silent.length > 0)
     return waitStep(`a new cluster needs every initial member; no response from ${silent.join(', ')}`)
   const mismatch = others
-    .map((n) => findNameOrMemberListMismatch(n, initialMembers, probeResults.get(n)))
+    .map((n) => findMismatch(n, initialMembers, probeResults.get(n)))
     .find((f) => f !== null)
   if (mismatch !== undefined) return waitStep(mismatch)
   const lowest = [...initialMembers, name].sort()[0]!
@@ -169,7 +169,7 @@ const decideClusterCreation = ({
  * Returns an error if a replica has an unexpected name or member list, or null. Different lists could create
  * two clusters.
  */
-const findNameOrMemberListMismatch = (
+const findMismatch = (
   peerName: string,
   mine: readonly string[],
   a: ProbeResult | undefined,

@@ -143,7 +143,7 @@ export class Bootstrap {
         continue
       }
       if (step.kind === 'join' && restore !== null) this.skipRestore(restore)
-      if (step.kind === 'join' && (await this.fetchBootstrapRecordForJoin(step.memberToContact))) continue
+      if (step.kind === 'join' && (await this.fetchBootstrapRecord(step.memberToContact))) continue
       if (step.kind === 'request-join' && (await this.requestJoin(step.identity))) continue
       if (step.kind === 'propose') await this.sendBootstrapRecord(step.to, step.reason)
       if (step.kind === 'wait') this.reportStatusIfChanged(step.reason)
@@ -335,7 +335,7 @@ export class Bootstrap {
    * Fetches the cluster's bootstrap record and persists this replica's future identity. Returns true to
    * continue without a pause.
    */
-  private async fetchBootstrapRecordForJoin(contact: string): Promise<boolean> {
+  private async fetchBootstrapRecord(contact: string): Promise<boolean> {
     const { options } = this
     if (options.address === '')
       throw new BootstrapError('cannot join a cluster without an address that the other replicas can reach')

@@ -19,10 +19,10 @@ export async function recordAuditEvent(
 ): Promise<undefined> {
   const record = { atMs: Date.now(), detail }
   if (propose === null || (await propose(auditEventEntry(record))) === 'refused')
-    addAuditEventToLocalLog(member, record)
+    addLocalAuditEvent(member, record)
 }
 
-export const addAuditEventToLocalLog = (
+export const addLocalAuditEvent = (
   { term, events }: MemberWithEventLog,
   { atMs, detail }: AuditEvent,
 ): void => events.add(atMs - Date.now() + monotonicMs(), 'audit', term, 0, detail)

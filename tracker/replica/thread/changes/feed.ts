@@ -46,7 +46,7 @@ type FrontEndChangeRange = {
 export type PendingRingBatch = {
   readonly changeRanges: readonly FrontEndChangeRange[]
   /** Arrival time of the oldest change in the batch. */
-  readonly oldestChangeArrivedAtMs: number
+  readonly oldestChangeAtMs: number
   wasResultReported: boolean
 }
 type FrontEndRings = {
@@ -180,13 +180,13 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     if (batchWriter.isEmpty) return null
     const content = {
       changeRanges,
-      oldestChangeArrivedAtMs: oldestChangeAtMs,
+      oldestChangeAtMs,
       wasResultReported: this.options.acknowledgesBeforeCommit,
     }
     this.pendingBatches.push(content)
     if (this.options.acknowledgesBeforeCommit) {
-      this.queueCommitResultsForBatch(content, APPLIED)
-      this.notifyFrontEndsOfOutcomes()
+      this.queueBatchResults(content, APPLIED)
+      this.notifyFrontEnds()
     }
     return { encodedBatch: batchWriter.bytes(), content, oldestChangeAtMs }
   }
@@ -199,7 +199,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
 
   /**
    * Called when the state machine has applied one front end's changes in a batch. The next
-   * `notifyFrontEndsOfOutcomes` tells that front end.
+   * `notifyFrontEnds` tells that front end.
    */
   onPartApplied(
     member: number,
@@ -221,11 +221,11 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     const content = this.pendingBatches.shift()
     if (content === undefined || content.changeRanges.length === 0) return
     this.committedBatchCount++
-    this.commitLatencySumMs += this.options.now() - content.oldestChangeArrivedAtMs
+    this.commitLatencySumMs += this.options.now() - content.oldestChangeAtMs
   }
 
   reportOutcome(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
-    if (!content.wasResultReported) this.queueCommitResultsForBatch(content, COMMIT_RESULT_CODES[outcome])
+    if (!content.wasResultReported) this.queueBatchResults(content, COMMIT_RESULT_CODES[outcome])
     content.wasResultReported = true
     // A batch with an unknown outcome may still commit. Keep it, so that the outcome of its changes is not
     // reported a second time.
@@ -261,7 +261,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   }
 
   /** Tells the front ends whether their changes were applied, and wakes those that sleep. */
-  notifyFrontEndsOfOutcomes(): void {
+  notifyFrontEnds(): void {
     for (const p of this.frontEndRings) {
       if (!p.hasUnpublishedResults) continue
       p.hasUnpublishedResults = false
@@ -292,7 +292,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     return this.options.lastAppliedBatchOf(member)
   }
 
-  private queueCommitResultsForBatch(content: PendingRingBatch, outcome: ChangeCommitResult): void {
+  private queueBatchResults(content: PendingRingBatch, outcome: ChangeCommitResult): void {
     for (const { frontEndIndex, firstSequenceNumber, changeCount } of content.changeRanges)
       this.queueCommitResult(frontEndIndex, firstSequenceNumber, changeCount, outcome)
   }

@@ -7,7 +7,7 @@ import { type Frame, WEBSOCKET_RELAY_FRAME } from '../../transport/frames/frame.
 import type { Network } from '../common/network.ts'
 
 export class WebSocketRelay {
-  private readonly frontEndMessagePort: MessagePort | undefined
+  private readonly port: MessagePort | undefined
   private readonly network: Network | null
   /** The reachable members at the last check, serialized to detect changes. */
   private lastReachableMemberIds = ''
@@ -18,7 +18,7 @@ export class WebSocketRelay {
     network: Network | null,
     self: { readonly id: number; readonly incarnation: number },
   ) {
-    this.frontEndMessagePort = port
+    this.port = port
     this.network = network
     this.postToFrontEnd({ kind: 'self', ...self })
     port?.on('message', ({ to, body }: OutgoingRelayMessage) =>
@@ -29,7 +29,7 @@ export class WebSocketRelay {
   }
 
   private postToFrontEnd(message: RelayEvent): void {
-    this.frontEndMessagePort?.postMessage(message)
+    this.port?.postMessage(message)
   }
 
   /**

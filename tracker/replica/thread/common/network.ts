@@ -66,22 +66,22 @@ export class Network {
   private readonly options: ClusterOptions
   readonly networkKeys: NetworkKeys
   private readonly seedAddresses: () => readonly string[]
-  private readonly identityBeforeMembership: LocalIdentity
+  private readonly initialIdentity: LocalIdentity
   private clusterAndMemberId = { clusterId: '', id: 0 }
-  private networkEventHandler: NetworkEventHandler
+  private handler: NetworkEventHandler
   private localStartCount = 0
-  private hasUnreportedAddressChanges = false
+  private hasUnreportedMoves = false
   /** The last address change message reported for each member. */
-  private readonly lastAddressMessageByMemberId = new Map<number, string>()
+  private readonly lastMoveMessages = new Map<number, string>()
   private readonly unknownMembers = new MembersNotInDirectory()
   private readonly advertisedAddresses = new AdvertisedAddresses(
-    (advertised) => this.networkEventHandler.incarnationState?.(advertised) ?? 'unconfirmed',
+    (advertised) => this.handler.incarnationState?.(advertised) ?? 'unconfirmed',
   )
   /** The members' changed addresses at the last check, serialized to detect changes. */
   private lastChangedAddressesText = ''
   private processStartNonce = ''
   /** Addresses from the peers file at which members were found, by member ID. */
-  private readonly discoveredAddressByMemberId = new Map<number, string>()
+  private readonly discoveredAddresses = new Map<number, string>()
   private lastMemberSearchAtMs = Number.NEGATIVE_INFINITY
   private membership: { readonly directory: Directory; readonly id: number } | null = null
   readonly transport: TcpTransport
@@ -101,7 +101,7 @@ export class Network {
     this.options = options
     this.seedAddresses = seedAddresses
     this.networkKeys = networkKeys
-    this.identityBeforeMembership = {
+    this.initialIdentity = {
       clusterId: '',
       id: 0,
       name,
@@ -109,7 +109,7 @@ export class Network {
       maxClusterVersion: clusterVersion,
       incarnation: 0,
     }
-    this.networkEventHandler = {
+    this.handler = {
       onFrame: () => {},
       onReadFinished: () => {},
       fillRaftHeaderFields: () => {},
@@ -121,7 +121,7 @@ export class Network {
       onQuery: query,
     }
     this.transport = new TcpTransport({
-      localIdentity: this.identityBeforeMembership,
+      localIdentity: this.initialIdentity,
       listen: { host: options.replicaHost, port: options.replicaPort },
       networkKeys,
       callbacks: this.createTransportCallbacks(),
@@ -134,37 +134,36 @@ export class Network {
 
   private createTransportCallbacks(): TransportCallbacks {
     return {
-      onFrame: (frame) => this.networkEventHandler.onFrame(frame),
-      onReadFinished: () => this.networkEventHandler.onReadFinished(),
-      fillRaftHeaderFields: (_group, to, stamp) => this.networkEventHandler.fillRaftHeaderFields(to, stamp),
+      onFrame: (frame) => this.handler.onFrame(frame),
+      onReadFinished: () => this.handler.onReadFinished(),
+      fillRaftHeaderFields: (_group, to, stamp) => this.handler.fillRaftHeaderFields(to, stamp),
       rejectionForHello: (hello, rival) => this.rejectionForHello(hello, rival),
       onChannelUp: (member, channel: Channel) => {
-        if (channel === APPENDS_CHANNEL) this.networkEventHandler.onMemberConnected(member)
+        if (channel === APPENDS_CHANNEL) this.handler.onMemberConnected(member)
       },
       onChannelDown: () => {},
-      onMemberStarted: (member) => this.networkEventHandler.onMemberStarted(member),
-      onRejectedByMember: (member, rejection) =>
-        this.networkEventHandler.onRejectedByMember(member, rejection),
+      onMemberStarted: (member) => this.handler.onMemberStarted(member),
+      onRejectedByMember: (member, rejection) => this.handler.onRejectedByMember(member, rejection),
       onConnectionStateChanged: () => {},
       onIncomingRejected: () => {},
-      onStreamBegin: (begin) => this.networkEventHandler.onStreamBegin(begin),
-      onQuery: (query) => this.networkEventHandler.onQuery(query),
+      onStreamBegin: (begin) => this.handler.onStreamBegin(begin),
+      onQuery: (query) => this.handler.onQuery(query),
     }
   }
 
   /** Routes all network events to `handler`, now that this replica is a cluster member. */
-  startRoutingEventsToMember(
+  attachMember(
     clusterId: string,
     id: number,
     incarnationInfo: IncarnationInfo,
     handler: NetworkEventHandler,
   ): void {
-    this.networkEventHandler = handler
+    this.handler = handler
     this.localStartCount = incarnationInfo.incarnation
     this.processStartNonce = incarnationInfo.nonce
     this.clusterAndMemberId = { clusterId, id }
     this.transport.setLocalIdentity({
-      ...this.identityBeforeMembership,
+      ...this.initialIdentity,
       clusterId,
       id,
       incarnation: incarnationInfo.incarnation,
@@ -176,8 +175,8 @@ export class Network {
   setMemberDirectory(directory: Directory, id: number): void {
     const before = this.membership?.directory
     this.membership = { directory, id }
-    if (before !== undefined && this.networkEventHandler.isLogReplayDone?.() === true)
-      this.reportCommittedAddressChanges(before, directory)
+    if (before !== undefined && this.handler.isLogReplayDone?.() === true)
+      this.reportCommittedMoves(before, directory)
     const { localStartCount, processStartNonce } = this
     this.recordAdvertisedAddress({
       id,
@@ -189,11 +188,11 @@ export class Network {
   }
 
   /** Reports address changes that have been committed to the log. */
-  private reportCommittedAddressChanges(before: Directory, now: Directory): void {
+  private reportCommittedMoves(before: Directory, now: Directory): void {
     for (const { id, address } of now.members) {
       const was = before.members.find((m) => m.id === id)?.address ?? address
       if (was !== address)
-        this.networkEventHandler.onMemberAddressChanged?.(
+        this.handler.onMemberAddressChanged?.(
           `the cluster recorded the new address ${address} for ${memberDisplayName(now, id)} (was ${was})`,
         )
     }
@@ -206,7 +205,7 @@ export class Network {
     const named = new Map(this.options.initialMembers.map((m) => [m.name, m.address]))
     const peers = this.unknownMembers.peersToDial(directory, id).map((peer): Peer => {
       const alternativeAddress = parseMemberAddress(
-        moved.get(peer.id) ?? this.discoveredAddressByMemberId.get(peer.id) ?? named.get(peer.name) ?? '',
+        moved.get(peer.id) ?? this.discoveredAddresses.get(peer.id) ?? named.get(peer.name) ?? '',
       )
       return alternativeAddress === null ? peer : { ...peer, alternativeAddress }
     })
@@ -215,23 +214,20 @@ export class Network {
 
   /** Returns the members whose advertised or observed address differs from the one in the Raft log. */
   changedMemberAddresses(): readonly AdvertisedAddress[] {
-    const { membership, networkEventHandler } = this
+    const { membership, handler } = this
     return membership === null
       ? []
       : this.advertisedAddresses.changedAddressesToReport(
           membership.directory,
-          networkEventHandler.currentLeaderId?.() ?? 0,
+          handler.currentLeaderId?.() ?? 0,
         )
   }
 
   private addressesToDial(): readonly AdvertisedAddress[] {
-    const { membership, networkEventHandler } = this
+    const { membership, handler } = this
     return membership === null
       ? []
-      : this.advertisedAddresses.addressesToDial(
-          membership.directory,
-          networkEventHandler.currentLeaderId?.() ?? 0,
-        )
+      : this.advertisedAddresses.addressesToDial(membership.directory, handler.currentLeaderId?.() ?? 0)
   }
 
   /** Records a member's address, as advertised by itself or observed by another member. */
@@ -252,13 +248,13 @@ export class Network {
       .join(';')
     if (now === this.lastChangedAddressesText) return
     this.lastChangedAddressesText = now
-    this.hasUnreportedAddressChanges = true
+    this.hasUnreportedMoves = true
     this.reportAddressChanges()
     this.updateTransportPeers()
   }
 
   /** Looks for disconnected members by asking each address in the peers file for its identity. */
-  async searchSeedsForLostMembers(nowMs: number): Promise<void> {
+  async findLostMembers(nowMs: number): Promise<void> {
     if (
       nowMs < this.lastMemberSearchAtMs + LOST_MEMBER_SEARCH_INTERVAL_MS ||
       this.seedAddresses().length === 0
@@ -273,7 +269,7 @@ export class Network {
       if (to === null || address === this.options.address) return
       const response = await queryIdentity(to, queryOptions)
       if (response.kind === 'member' && response.clusterId === clusterId && response.id !== self)
-        this.discoveredAddressByMemberId.set(response.id, address)
+        this.discoveredAddresses.set(response.id, address)
     })
     await Promise.all(found)
     if (found.length > 0) this.updateTransportPeers()
@@ -283,13 +279,13 @@ export class Network {
     return {
       networkKeys: this.networkKeys,
       now: monotonicMs,
-      name: this.identityBeforeMembership.name,
+      name: this.initialIdentity.name,
       onWrongKey: (address, key) => this.transport.recordWrongKey(address, key),
     }
   }
 
   private rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null {
-    const rejection = this.networkEventHandler.rejectionForHello(hello, rival)
+    const rejection = this.handler.rejectionForHello(hello, rival)
     const { membership } = this
     if (rejection !== null || membership === null) return rejection
     if (this.unknownMembers.recordConnection(membership.directory, hello)) this.updateTransportPeers()
@@ -310,19 +306,13 @@ export class Network {
    */
   reportAddressChanges(): void {
     const { membership } = this
-    if (
-      !this.hasUnreportedAddressChanges ||
-      membership === null ||
-      this.networkEventHandler.isLogReplayDone?.() !== true
-    )
-      return
-    this.hasUnreportedAddressChanges = false
+    if (!this.hasUnreportedMoves || membership === null || this.handler.isLogReplayDone?.() !== true) return
+    this.hasUnreportedMoves = false
     for (const { id, address } of this.changedMemberAddresses()) {
       const was = membership.directory.members.find((m) => m.id === id)!.address
       const message = `${memberDisplayName(membership.directory, id)} moved to ${address}; its recorded address is still ${was || 'unknown'}`
-      if (this.lastAddressMessageByMemberId.get(id) !== message)
-        this.networkEventHandler.onMemberAddressChanged?.(message)
-      this.lastAddressMessageByMemberId.set(id, message)
+      if (this.lastMoveMessages.get(id) !== message) this.handler.onMemberAddressChanged?.(message)
+      this.lastMoveMessages.set(id, message)
     }
   }
 

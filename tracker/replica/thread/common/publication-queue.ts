@@ -22,7 +22,7 @@ export type PublishOutcome = 'applied' | 'refused' | 'unknown' | 'moved'
 type PendingPublication = {
   readonly encodedRecord: Int32Array
   readonly queuedSinceMs: number
-  readonly resolveWithOutcome: (result: PublishOutcome) => void
+  readonly resolve: (result: PublishOutcome) => void
 }
 
 const COMMIT_RESULT_NAMES = {
@@ -33,30 +33,27 @@ const COMMIT_RESULT_NAMES = {
 } as const
 
 export class PublicationQueue {
-  private queuedPublications: PendingPublication[] = []
+  private queued: PendingPublication[] = []
   /** Sequence number of the oldest queued publication. Wraps around as an int32. */
-  private oldestQueuedSequenceNumber = 0
-  private readonly inFlightBySequenceNumber = new Map<number, PendingPublication>()
+  private oldestSequence = 0
+  private readonly inFlight = new Map<number, PendingPublication>()
 
   /**
    * Queues a publication and resolves with its outcome. Resolves with 'refused' immediately if the queue is
    * full.
    */
-  enqueuePublication(encodedRecord: Int32Array, nowMs: number): Promise<PublishOutcome> {
-    if (this.queuedPublications.length + this.inFlightBySequenceNumber.size >= MAX_PENDING_PUBLICATIONS)
-      return Promise.resolve('refused')
-    return new Promise((resolveWithOutcome) =>
-      this.queuedPublications.push({ encodedRecord, queuedSinceMs: nowMs, resolveWithOutcome }),
-    )
+  enqueue(encodedRecord: Int32Array, nowMs: number): Promise<PublishOutcome> {
+    if (this.queued.length + this.inFlight.size >= MAX_PENDING_PUBLICATIONS) return Promise.resolve('refused')
+    return new Promise((resolve) => this.queued.push({ encodedRecord, queuedSinceMs: nowMs, resolve }))
   }
 
   get queuedCount(): number {
-    return this.queuedPublications.length
+    return this.queued.length
   }
 
   /** Arrival time of the oldest queued publication, or Infinity if there is none. */
   get queuedSinceMs(): number {
-    return this.queuedPublications[0]?.queuedSinceMs ?? Number.POSITIVE_INFINITY
+    return this.queued[0]?.queuedSinceMs ?? Number.POSITIVE_INFINITY
   }
 
   /** Moves as many queued torrent publications as fit into the batch that will be proposed to Raft. */
@@ -65,18 +62,15 @@ export class PublicationQueue {
     readonly firstSequenceNumber: number
     readonly changeCount: number
   } {
-    const { oldestQueuedSequenceNumber, queuedPublications } = this
-    const records = queuedPublications.map(({ encodedRecord }) => encodedRecord)
+    const { oldestSequence, queued } = this
+    const records = queued.map(({ encodedRecord }) => encodedRecord)
     const changeCount =
-      queuedPublications.length === 0
-        ? 0
-        : writer.addPublications(PUBLICATIONS_FRONT_END_INDEX, records, oldestQueuedSequenceNumber)
-    for (let n = 0; n < changeCount; n++)
-      this.inFlightBySequenceNumber.set((oldestQueuedSequenceNumber + n) | 0, queuedPublications[n]!)
+      queued.length === 0 ? 0 : writer.addPublications(PUBLICATIONS_FRONT_END_INDEX, records, oldestSequence)
+    for (let n = 0; n < changeCount; n++) this.inFlight.set((oldestSequence + n) | 0, queued[n]!)
     this.removeOldestQueued(changeCount)
     return {
       frontEndIndex: PUBLICATIONS_FRONT_END_INDEX,
-      firstSequenceNumber: oldestQueuedSequenceNumber,
+      firstSequenceNumber: oldestSequence,
       changeCount,
     }
   }
@@ -86,21 +80,21 @@ export class PublicationQueue {
    */
   resolveInFlight(first: number, count: number, outcome: ChangeCommitResult): void {
     for (let n = 0; n < count; n++) {
-      this.inFlightBySequenceNumber.get((first + n) | 0)?.resolveWithOutcome(COMMIT_RESULT_NAMES[outcome])
-      this.inFlightBySequenceNumber.delete((first + n) | 0)
+      this.inFlight.get((first + n) | 0)?.resolve(COMMIT_RESULT_NAMES[outcome])
+      this.inFlight.delete((first + n) | 0)
     }
   }
 
   /** Resolves and removes the queued publications that arrived before `beforeMs`. Returns their number. */
   resolveQueued(result: PublishOutcome, beforeMs = Number.POSITIVE_INFINITY): number {
-    const count = this.queuedPublications.filter(({ queuedSinceMs }) => queuedSinceMs < beforeMs).length
-    for (const { resolveWithOutcome } of this.queuedPublications.slice(0, count)) resolveWithOutcome(result)
+    const count = this.queued.filter(({ queuedSinceMs }) => queuedSinceMs < beforeMs).length
+    for (const { resolve } of this.queued.slice(0, count)) resolve(result)
     this.removeOldestQueued(count)
     return count
   }
 
   private removeOldestQueued(count: number): void {
-    this.queuedPublications = this.queuedPublications.slice(count)
-    this.oldestQueuedSequenceNumber = (this.oldestQueuedSequenceNumber + count) | 0
+    this.queued = this.queued.slice(count)
+    this.oldestSequence = (this.oldestSequence + count) | 0
   }
 }

@@ -41,20 +41,20 @@ export type MemberReport = {
 /** Encodes a report as the body of a KEEPALIVE frame. */
 const encodeReport = (report: MemberReport): Uint8Array =>
   new TextEncoder().encode(
-    JSON.stringify({ v: 1, ...report, incarnations: report.incarnations.map(memberStartRecordToArray) }),
+    JSON.stringify({ v: 1, ...report, incarnations: report.incarnations.map(encodeIncarnation) }),
   )
 
 /**
  * Encodes the record of a member's incarnation (one start of its replica). An array saves space, because
  * every report lists every member.
  */
-const memberStartRecordToArray = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
+const encodeIncarnation = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
   id,
   nonce,
   incarnation,
   batch,
 ]
-const memberStartRecordFromArray = (value: unknown): unknown => {
+const decodeIncarnation = (value: unknown): unknown => {
   const [id, nonce, incarnation, batch] = Array.isArray(value) ? value : []
   return { id, nonce, incarnation, batch }
 }
@@ -78,11 +78,11 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
       draining: n.draining === true,
       agreedUpgradeVersion: count('agreedUpgradeVersion'),
       number: Math.min(count('number'), MAX_MEMBER_NUMBER),
-      observedAddresses: parseObservedMemberAddresses(n.observedAddresses),
+      observedAddresses: parseAddresses(n.observedAddresses),
       transferTerm: count('transferTerm'),
       transferTarget: count('transferTarget'),
       incarnations: parseIncarnations(
-        Array.isArray(n.incarnations) ? n.incarnations.map(memberStartRecordFromArray) : [],
+        Array.isArray(n.incarnations) ? n.incarnations.map(decodeIncarnation) : [],
       ),
     }
   } catch {
@@ -90,7 +90,7 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
   }
 }
 
-const parseObservedMemberAddresses = (value: unknown): AdvertisedAddress[] =>
+const parseAddresses = (value: unknown): AdvertisedAddress[] =>
   (Array.isArray(value) ? value.slice(0, MAX_ADDRESSES_PER_REPORT) : []).flatMap(
     (m: Partial<AdvertisedAddress> | null) => {
       const { id, address, incarnation, nonce } = m ?? {}
@@ -149,7 +149,7 @@ export class MemberReports {
   }
 
   /** Announces a requested leadership transfer that is about to start. */
-  announceLeadershipTransfer(term: number, to: number, nowMs: number): void {
+  announceTransfer(term: number, to: number, nowMs: number): void {
     this.lastLeadershipTransfer = { term, to }
     this.send(nowMs, true)
   }

@@ -15,7 +15,7 @@ export const raftMessageType = (message: Uint8Array): number =>
 export class TimestampEchoes {
   private currentTerm = 0
   /** The newest timestamp received from each member that this member may send back to it. */
-  private readonly timestampUsToEchoByMember = new Map<number, number>()
+  private readonly timestampsToEchoUs = new Map<number, number>()
   /** The newest local time, in milliseconds, that each member has echoed in this term. */
   readonly echoedTimeMsByMember = new Map<number, number>()
 
@@ -27,7 +27,7 @@ export class TimestampEchoes {
   setTerm(term: number): void {
     if (term === this.currentTerm) return
     this.currentTerm = term
-    this.timestampUsToEchoByMember.clear()
+    this.timestampsToEchoUs.clear()
     this.echoedTimeMsByMember.clear()
   }
 
@@ -40,24 +40,24 @@ export class TimestampEchoes {
     if (frame.term !== this.currentTerm) return
     if (frame.echoedLocalTimeMs > (this.echoedTimeMsByMember.get(frame.from) ?? Number.NEGATIVE_INFINITY))
       this.echoedTimeMsByMember.set(frame.from, frame.echoedLocalTimeMs)
-    if (!isLeader && !doesFrameResetElectionTimer(frame)) return
-    if (frame.senderTimestampUs > (this.timestampUsToEchoByMember.get(frame.from) ?? -1))
-      this.timestampUsToEchoByMember.set(frame.from, frame.senderTimestampUs)
+    if (!isLeader && !resetsElectionTimer(frame)) return
+    if (frame.senderTimestampUs > (this.timestampsToEchoUs.get(frame.from) ?? -1))
+      this.timestampsToEchoUs.set(frame.from, frame.senderTimestampUs)
   }
 
   /** Returns the timestamp to echo in a frame to `member`, or -1 if there is none. */
   timestampToEchoTo(member: number): number {
-    return this.timestampUsToEchoByMember.get(member) ?? -1
+    return this.timestampsToEchoUs.get(member) ?? -1
   }
 
   /** Discards the timestamps of a member that has restarted, because its clock has a new origin. */
   forgetMemberTimestamps(member: number): void {
-    this.timestampUsToEchoByMember.delete(member)
+    this.timestampsToEchoUs.delete(member)
     this.echoedTimeMsByMember.delete(member)
   }
 }
 
-const doesFrameResetElectionTimer = (frame: Frame): boolean => {
+const resetsElectionTimer = (frame: Frame): boolean => {
   if (frame.kind !== RAFT_MESSAGE_FRAME || !frame.isLeader) return false
   const type = raftMessageType(frame.body)
   // The message's term must equal the frame header's, because the Raft core resets its timer based on the

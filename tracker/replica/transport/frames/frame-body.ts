@@ -82,7 +82,7 @@ export const decodeStreamBegin = (
 /**
  * Encodes the head of a STREAM_CHUNK (`number` is the chunk's) or a whole STREAM_END (`number` is the count).
  */
-export const encodeStreamIdAndChunkNumber = (stream: number, number: number): Uint8Array => {
+export const encodeChunkId = (stream: number, number: number): Uint8Array => {
   const bytes = new Uint8Array(8)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, stream, true)

@@ -25,11 +25,11 @@ import {
   decodeStreamBegin,
   decodeStreamChunkOrEnd,
   encodeBatchIdAndVerdict,
+  encodeChunkId,
   encodeHello,
   encodeRejection,
   encodeStreamAck,
   encodeStreamBegin,
-  encodeStreamIdAndChunkNumber,
   type Hello,
   VERDICT_BATCH_REJECTED,
 } from './frame-body.ts'
@@ -273,7 +273,7 @@ test('frame bodies round-trip', () => {
       const begin = decodeStreamBegin(Buffer.concat([encodeStreamBegin(a, n), bytes]))!
       assert.deepEqual([begin.streamId, begin.totalBytes], [a, n])
       assert.deepEqual(Buffer.from(begin.streamMetadata), Buffer.from(bytes))
-      const part = decodeStreamChunkOrEnd(Buffer.concat([encodeStreamIdAndChunkNumber(a, 5), bytes]))!
+      const part = decodeStreamChunkOrEnd(Buffer.concat([encodeChunkId(a, 5), bytes]))!
       assert.deepEqual([part.streamId, part.number, part.bytes.length], [a, 5, bytes.length])
       const message = text.toWellFormed()
       const ack = { streamId: a, status: 2, nextChunkNumber: 7, message }
