@@ -15,12 +15,12 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'start',
     'Run a tracker in this terminal, with human-readable output.',
-    async () => (await import('./tracker/server/launcher/main.ts')).startCommand,
+    async () => (await import('./tracker/commands/start/main.ts')).startCommand,
   ],
   [
     'tracker',
     'Run one tracker replica as a service.',
-    async () => (await import('./tracker/server/launcher/main.ts')).trackerCommand,
+    async () => (await import('./tracker/commands/start/main.ts')).trackerCommand,
   ],
   [
     'ctl',
@@ -45,7 +45,7 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'announce',
     'Test a tracker: announce two peers and check that each is returned to the other.',
-    async () => (await import('./load/announce/command.ts')).announceCommand,
+    async () => (await import('./tracker/commands/announce/command.ts')).announceCommand,
   ],
   [
     'publish',
@@ -76,7 +76,7 @@ const GROUPS = ['ctl', 'swarms', 'agent']
 async function bench(args: string[]): Promise<number> {
   const [what, ...rest] = args
   if (what === 'udp') return (await import('./load/generator/command.ts')).benchUdp(rest)
-  if (what === 'bridge') return (await import('./load/bridge/command.ts')).benchBridge(rest)
+  if (what === 'bridge') return (await import('./load/k6/bridge/command.ts')).benchBridge(rest)
   const command = newCommand('skep bench', 'Benchmark a tracker.').usage('udp|bridge [options]')
   const descriptions = {
     udp: 'Generate UDP load and verify the responses.',
@@ -95,10 +95,10 @@ async function completions(args: string[]): Promise<number> {
   const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
   const { AGENT_FLAG_NAMES } = await import('./agent/options.ts')
   const { PUBLISH_SHELL_COMPLETIONS } = await import('./tracker/commands/publish.ts')
-  const { startCommandExtraFlags } = await import('./tracker/server/launcher/flags.ts')
+  const { startCommandExtraFlags } = await import('./tracker/commands/start/flags.ts')
   const { SWARMS_SHELL_COMPLETIONS } = await import('./tracker/commands/swarms/main.ts')
   const { DISCOVER_SHELL_COMPLETIONS, MULTICAST_SHELL_COMPLETIONS } = await import(
-    './tracker/multicast/common/options.ts'
+    './tracker/multicast/options.ts'
   )
   return await completionCommand(args, {
     commands: COMMANDS.map(([name, note]) => [name, note]),

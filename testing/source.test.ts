@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { importsOf, projectFiles, ROOT } from './project-files.ts'
 
 const PURE_MODULE_PATTERN =
-  /^(wire|tracker\/(swarm|ratelimit|shard\/(ring|state))|agent\/(torrent|peer\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
+  /^(wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|peer\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
 
 const sourceFiles = projectFiles(['**/*.{ts,tsx}', 'docs/.vitepress/**/*.ts'])
   .filter((path) => !path.includes('/gen/'))
@@ -29,11 +29,11 @@ const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]
     /^(agent|load|operator|pwa|tracker)\//.test(from) &&
     /^(agent|load|operator|tracker)\//.test(to) &&
     topFolder(to) !== topFolder(from) &&
-    !/^(load\/bench|pwa\/e2e)\//.test(from),
+    !/^(load\/bench|load\/k6\/runner|pwa\/e2e)\//.test(from),
   'pure code imports only pure code': ({ from, to }) =>
     PURE_MODULE_PATTERN.test(from) && !PURE_MODULE_PATTERN.test(to),
   'replication does not import the swarm table': ({ from, to }) =>
-    /^tracker\/replica\/(?!thread\/)/.test(from) && to.startsWith('tracker/swarm/'),
+    /^tracker\/replica\//.test(from) && to.startsWith('tracker/swarm/'),
   'front ends do not import replication': ({ from, to }) =>
     from.startsWith('tracker/frontend/') && to.startsWith('tracker/replica/'),
 }

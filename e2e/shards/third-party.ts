@@ -15,7 +15,7 @@ import { HOST, httpScrape, TIMEOUT_MS } from './clients.ts'
 
 const CONTENT_BYTES = 4 << 20
 const TARGET_DISK_DELAY_MS = 100
-const K6_RUNNER = join(import.meta.dirname, '../../load/bench/k6/run.ts')
+const K6_RUNNER = join(import.meta.dirname, '../../load/k6/runner/run.ts')
 const K6_SCENARIOS = ['steady', 'churn', 'scrape-storm', 'http', 'websocket']
 const K6_SECONDS = 5
 

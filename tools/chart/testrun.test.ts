@@ -16,7 +16,7 @@ test('the TestRun uses current images, an existing script and the same bridge si
   const [scripts, bridge] = runner.initContainers as [Container, Container]
   for (const { image } of [scripts, bridge]) assert.match(image, new RegExp(`:${version}$`))
   assert.equal(bridge.restartPolicy, 'Always')
-  assert.ok(existsSync(join(ROOT, 'load', script.localFile)), script.localFile)
+  assert.ok(existsSync(join(ROOT, script.localFile.replace(/^\/k6/, 'load/k6/scripts'))), script.localFile)
   const { image } = parse(readFileSync(join(CHART_DIR, 'values.yaml'), 'utf8')).tests.k6
   assert.equal(runner.image, image)
   const job = readFileSync(join(CHART_DIR, 'templates/tests/k6.yaml'), 'utf8')

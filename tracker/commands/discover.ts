@@ -7,9 +7,9 @@ import { durationBetween, parseArgument } from '@skep/cli/options/arguments.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { createInvocation } from '@skep/cli/subcommand.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
-import { type DiscoveredCluster, discoverClusters } from '../multicast/common/discovery-client.ts'
-import { listMulticastInterfaces } from '../multicast/common/links.ts'
-import { DISCOVER_COMMAND_OPTION_KEYS, OPTION_TABLE } from '../multicast/common/options.ts'
+import { type DiscoveredCluster, discoverClusters } from '../multicast/discovery-client.ts'
+import { listMulticastInterfaces } from '../multicast/links.ts'
+import { DISCOVER_COMMAND_OPTION_KEYS, OPTION_TABLE } from '../multicast/options.ts'
 
 /** Default of `--timeout`. It outlasts a leader election, during which no multicast sidecar responds. */
 const DEFAULT_DISCOVERY_TIMEOUT = '5s'

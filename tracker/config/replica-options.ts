@@ -16,7 +16,7 @@ import {
   PORT,
   SWITCH,
 } from '@skep/cli/options/values.ts'
-import { MAX_SHARDS } from '../shard/ring/ring.ts'
+import { MAX_SHARDS } from '../swarm/slots/ring/ring.ts'
 import type { OptionDefinitions } from './types.ts'
 
 const DAY_MS = 86_400_000

@@ -6,9 +6,9 @@ import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { openLogger } from '@skep/cli/log.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
-import { forceExitIfFileReadHangs } from '../server/startup/exit.ts'
-import { inheritReplicaEnvironment, OPTION_TABLE } from './common/options.ts'
-import { ProxyServer } from './proxy/main.ts'
+import { forceExitIfFileReadHangs } from '../threads/exit.ts'
+import { inheritReplicaEnvironment, OPTION_TABLE } from './options.ts'
+import { ProxyServer } from './proxy-command.ts'
 
 export async function multicastCommand(args: string[]): Promise<number> {
   const command = addFlags(

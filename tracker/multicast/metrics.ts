@@ -4,7 +4,7 @@
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
-import type { SidecarEventCounts } from './common/counters.ts'
+import type { SidecarEventCounts } from './counters.ts'
 
 export type MulticastStats = {
   readonly eventCounts: SidecarEventCounts

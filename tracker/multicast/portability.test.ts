@@ -8,6 +8,6 @@ import { transitiveImportsOf } from '@skep/testing/project-files.ts'
 for (const command of ['tracker/commands/discover.ts', 'tracker/multicast/main.ts'])
   test(`${command} does not statically import the native libc bindings`, () => {
     const files = transitiveImportsOf(command, ['static'])
-    assert.ok(files.has('tracker/multicast/common/discovery-client.ts'))
-    assert.ok(!files.has('tracker/native/libc.ts'))
+    assert.ok(files.has('tracker/multicast/discovery-client.ts'))
+    assert.ok(!files.has('tracker/threads/libc.ts'))
   })

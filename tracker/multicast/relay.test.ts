@@ -12,9 +12,9 @@ import {
   encodeRequest,
   encodeUdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { newSidecarEventCounts } from './common/counters.ts'
-import { deriveSidecarKey } from './common/encryption.ts'
-import type { ReplicaState } from './common/replica-state.ts'
+import { newSidecarEventCounts } from './counters.ts'
+import { deriveSidecarKey } from './encryption.ts'
+import type { ReplicaState } from './replica-state.ts'
 
 const relayModuleOrError = await import('./relay.ts').catch((error: Error) => error)
 const skip = relayModuleOrError instanceof Error && `ffi: ${relayModuleOrError.message}`
@@ -53,8 +53,8 @@ async function bindUdpSocket(address: string): Promise<Socket> {
 async function startRelayWithFakeReplica(replica: (forwarded: ForwardedRequest) => void) {
   const { Relay } = relayModuleOrError as typeof import('./relay.ts')
   const { RelayLoop } = await import('./event-loop.ts')
-  const { ClusterMessageBuilder } = await import('./common/presence.ts')
-  const { SystemClocks } = await import('./common/sockets.ts')
+  const { ClusterMessageBuilder } = await import('./presence.ts')
+  const { SystemClocks } = await import('./sockets.ts')
   const port = await bindUdpSocket('127.0.0.1')
   port.on('message', (bytes, from) => {
     const header = new ProxyHeader()

@@ -16,18 +16,18 @@ import { looksLikeRequest } from '../frontend/udp/protocol/request-queue.ts'
 import type { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
 import { CidrSet } from '../frontend/udp/socket/networks.ts'
 import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'
-import type { SidecarEventCounts } from './common/counters.ts'
-import type { NetworkInterface } from './common/links.ts'
-import type { ClusterMessageBuilder } from './common/presence.ts'
-import { QueryRateLimiter } from './common/rate-limit.ts'
-import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './common/replica-connection.ts'
+import type { SidecarEventCounts } from './counters.ts'
+import type { NetworkInterface } from './links.ts'
+import type { ClusterMessageBuilder } from './presence.ts'
+import { QueryRateLimiter } from './rate-limit.ts'
+import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './replica-connection.ts'
 import {
   datagramAgeMs,
   openMulticastBatchSocket,
   SocketError,
   type SystemClocks,
   writeSockaddr,
-} from './common/sockets.ts'
+} from './sockets.ts'
 
 /** Destination port in the PROXY header that marks a connect request as sent for a discovery query. */
 const PORT_MARKING_DISCOVERY_QUERY = 0

@@ -2,6 +2,8 @@
 // iteration as one event in virtual time.
 
 import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
+import { createChangeAdmission } from '../announce/ratelimit/admission.ts'
+import { LonelyPeerIntervals } from '../announce/ratelimit/lonely-peers.ts'
 import { WakeupCoalescer } from '../frontend/udp/poll-delay.ts'
 import { PacketHandler } from '../frontend/udp/protocol/packet.ts'
 import { PendingCommits } from '../frontend/udp/protocol/pending.ts'
@@ -13,8 +15,6 @@ import {
 import { Inbox, Outbox, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'
 import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
 import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
-import { createChangeAdmission } from '../ratelimit/admission.ts'
-import { LonelyPeerIntervals } from '../ratelimit/lonely-peers.ts'
 import { ConnectionIds } from '../swarm/credentials/connection-id.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { OutcomeRing } from '../threads/outcome.ts'

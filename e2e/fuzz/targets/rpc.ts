@@ -3,10 +3,10 @@
 
 import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { MAX_RPC_BODY_BYTES } from '@skep/tracker/frontend/http/common/messages.ts'
+import { InvalidPageTokenError, Paginator } from '@skep/tracker/admin/listing/pages.ts'
+import { formatSwarmRow, SwarmModel } from '@skep/tracker/admin/listing/swarm-model.case.ts'
 import { Http1Exchange } from '@skep/tracker/frontend/http/http1-exchange.ts'
-import { InvalidPageTokenError, Paginator } from '@skep/tracker/frontend/listing/pages.ts'
-import { formatSwarmRow, SwarmModel } from '@skep/tracker/frontend/listing/swarm-model.case.ts'
+import { MAX_RPC_BODY_BYTES } from '@skep/tracker/frontend/http/request/messages.ts'
 import { compileValidator } from '@skep/tracker/frontend/rpc/validation.ts'
 import {
   AnnounceRequestSchema,

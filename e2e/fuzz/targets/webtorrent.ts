@@ -2,7 +2,7 @@
 // replicas through the tracker logic and a real peer table. The WebSocket library is not involved.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
+import { PresentedCredential } from '@skep/tracker/announce/auth/presented-credential.ts'
 import { LocalReplica, MEMBER_ID } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { createWebCounts } from '@skep/tracker/frontend/ws/connection/counters.ts'
 import {

@@ -4,7 +4,7 @@
 // announce throughout.
 
 import { runProgram } from '@skep/testing/harness/processes.ts'
-import type { DiscoveredCluster } from '../../../tracker/multicast/common/discovery-client.ts'
+import type { DiscoveredCluster } from '../../../tracker/multicast/discovery-client.ts'
 import { type GroupClientProcess, type GroupReport, startGroupClient } from '../../lan/multicast-client.ts'
 import {
   CLUSTER_NAME,

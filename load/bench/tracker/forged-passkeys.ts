@@ -3,8 +3,8 @@
 
 import { randomBytes, randomInt } from 'node:crypto'
 import { announceRequest } from '@skep/testing/harness/udp-client.ts'
-import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
-import { encodePasskey } from '@skep/tracker/frontend/auth/passkey.ts'
+import { Authenticator } from '@skep/tracker/announce/auth/authenticator.ts'
+import { encodePasskey } from '@skep/tracker/announce/auth/passkey.ts'
 import { LocalReplica } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { createPacketFixture } from '@skep/tracker/frontend/udp/packet-bench.case.ts'
 import { UdpPasskeyChecker } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'

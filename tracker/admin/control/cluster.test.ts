@@ -15,7 +15,6 @@ import {
   type Publishers,
   State,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ShardChannels } from '../../shard/transport/channels.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
@@ -27,6 +26,7 @@ import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { isHostAllowed } from '../auth/guard.ts'
 import { TokenAuthenticator } from '../auth/tokens.ts'
+import { clusterClient } from '../client/client.ts'
 import { deriveControlApiToken } from '../keys/network-key.ts'
 import { createClusterStateEditor, type ProposeEntry } from './changes.ts'
 import { clusterServiceRoutes } from './cluster.ts'

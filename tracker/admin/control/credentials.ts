@@ -4,7 +4,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { clientKeyLine } from '@skep/wire/crypto/signing.ts'
-import { deriveClientKeySecret, encodePasskey } from '../../frontend/auth/passkey.ts'
+import { deriveClientKeySecret, encodePasskey } from '../../announce/auth/passkey.ts'
 import {
   addCredentialEntry,
   type NewCredential,

@@ -2,8 +2,7 @@
 // Raft.
 
 import type { TestContext } from 'node:test'
-import { clusterClient } from '../../commands/ctl/common/client.ts'
-import { ACTION_RATE_LIMITED } from '../../ratelimit/top-talkers.ts'
+import { ACTION_RATE_LIMITED } from '../../announce/ratelimit/top-talkers.ts'
 import { ShardChannels } from '../../shard/transport/channels.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
@@ -12,6 +11,7 @@ import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/la
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { TokenAuthenticator } from '../auth/tokens.ts'
+import { clusterClient } from '../client/client.ts'
 import type { AuditRecord } from './audit.ts'
 import { createClusterStateEditor, type ProposeEntry } from './changes.ts'
 import { clusterServiceRoutes, type StatusMessage } from './cluster.ts'

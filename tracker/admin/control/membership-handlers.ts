@@ -6,7 +6,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import { type Cluster, Cut, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { notLeaderMessage } from '../../replica/membership/requests.ts'
-import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
 export type MembershipOperations = Pick<

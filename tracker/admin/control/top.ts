@@ -2,14 +2,14 @@
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Action, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { NamedPeer, NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import {
   ACTION_DENIED,
   ACTION_RATE_LIMITED,
   formatTalkerNetwork,
   readTopTalkers,
   type TopTalker,
-} from '../../ratelimit/top-talkers.ts'
+} from '../../announce/ratelimit/top-talkers.ts'
+import type { NamedPeer, NamedPeers } from '../../frontend/rpc/peer-names.ts'
 
 export type TopTalkersReport = ReturnType<typeof readTopTalkers> & { readonly named: NamedPeer[] }
 

@@ -19,8 +19,8 @@ import {
   NETWORK_ENTRY_TYPE,
   parseAccessList,
 } from '../../admin/access/info-hash-list.ts'
-import { protoJson } from './common/format.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { protoJson } from './format.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 export const ACCESS_COMMANDS: readonly CtlSubcommand[] = [
   {

@@ -13,8 +13,8 @@ import {
   announcePortsOf,
   announceTiersOf,
   clusterAnnounceTiers,
-} from './common/endpoints.ts'
-import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
+} from './endpoints.ts'
+import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './subcommand.ts'
 
 export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
   {

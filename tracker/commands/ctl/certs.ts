@@ -11,7 +11,7 @@ import {
   createCertificateAuthority,
   type KeyPair,
 } from '@skep/cli/tls/certificate-authority.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 const CA_VALIDITY_DAYS = 3650
 /** Certificate lifetime. Apple devices accept at most 825 days. */

@@ -12,10 +12,10 @@ import {
   formatLastSeen,
   parseLifetimeSeconds,
   unixSecondsToIsoTime,
-} from './common/lifetime.ts'
-import { fetchAllClientKeys } from './common/pagination.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { suggestClosestName } from './common/suggestions.ts'
+} from './lifetime.ts'
+import { fetchAllClientKeys } from './pagination.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
+import { suggestClosestName } from './suggestions.ts'
 
 export const KEYS_COMMANDS: readonly CtlSubcommand[] = [
   {

@@ -4,13 +4,13 @@
 
 import { type Command, newCommand } from '@skep/cli/command.ts'
 import { PROCESS_IO, runSubcommands } from '@skep/cli/subcommand.ts'
+import { FALLBACK_OPTION } from '../../admin/client/failover.ts'
+import { CA_OPTION } from '../../admin/client/tls-options.ts'
 import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
-import { forceExitIfFileReadHangs } from '../../server/startup/exit.ts'
-import { FALLBACK_OPTION } from './common/failover.ts'
-import { CONNECTION_CONFIG_KEYS, type CtlSubcommand, runSubcommand } from './common/subcommand.ts'
-import { CA_OPTION } from './common/tls-options.ts'
+import { forceExitIfFileReadHangs } from '../../threads/exit.ts'
+import { CONNECTION_CONFIG_KEYS, type CtlSubcommand, runSubcommand } from './subcommand.ts'
 
 /** Loaders of the subcommands, in the order of the help text. */
 const SUBCOMMAND_LOADERS: readonly (() => Promise<readonly CtlSubcommand[]>)[] = [
@@ -19,16 +19,16 @@ const SUBCOMMAND_LOADERS: readonly (() => Promise<readonly CtlSubcommand[]>)[] =
   async () => (await import('./settings.ts')).SETTINGS_COMMANDS,
   async () => (await import('./access.ts')).ACCESS_COMMANDS,
   async () => (await import('./passkeys.ts')).PASSKEY_COMMANDS,
-  async () => (await import('./accounting/hybrids.ts')).HYBRIDS_COMMANDS,
+  async () => (await import('./hybrids.ts')).HYBRIDS_COMMANDS,
   async () => (await import('./keys.ts')).KEYS_COMMANDS,
   async () => (await import('./token.ts')).TOKEN_COMMANDS,
   async () => (await import('./members.ts')).MEMBERS_COMMANDS,
-  async () => (await import('./shards/shards.ts')).SHARDS_COMMANDS,
+  async () => (await import('./shards.ts')).SHARDS_COMMANDS,
   async () => (await import('./announce-list.ts')).ANNOUNCE_LIST_COMMANDS,
   async () => (await import('./recover.ts')).RECOVER_COMMANDS,
   async () => (await import('./snapshot.ts')).SNAPSHOT_COMMANDS,
   async () => (await import('./stop.ts')).STOP_COMMANDS,
-  async () => (await import('./doctor/doctor.ts')).DOCTOR_COMMANDS,
+  async () => (await import('./doctor.ts')).DOCTOR_COMMANDS,
   async () => (await import('./certs.ts')).CERTS_COMMANDS,
 ]
 

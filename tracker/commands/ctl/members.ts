@@ -1,5 +1,5 @@
 // The `skep ctl` subcommands for membership, leadership transfer, the event log and fault injection. The
-// leader validates the changes (see common/leader.ts for forwarding).
+// leader validates the changes (see admin/client/leader.ts for forwarding).
 
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
@@ -13,8 +13,8 @@ import {
   RaftSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { networkKeyPath } from '../../admin/keys/network-key.ts'
-import { formatMembersTable, protoJson } from './common/format.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { formatMembersTable, protoJson } from './format.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
   {

@@ -7,11 +7,11 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
-import { Authenticator } from '../../frontend/auth/authenticator.ts'
-import { PresentedCredential } from '../../frontend/auth/presented-credential.ts'
-import { AUTH_ACCEPTED } from '../../frontend/auth/rejections.ts'
-import { parsePasskeyCsv } from './common/passkey-csv.ts'
+import { Authenticator } from '../../announce/auth/authenticator.ts'
+import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
+import { AUTH_ACCEPTED } from '../../announce/auth/rejections.ts'
 import { ctlCommand } from './main.ts'
+import { parsePasskeyCsv } from './passkey-csv.ts'
 
 const passkeyOf = (i: number): string => `5ec4e7${String(i).padStart(26, '0')}`
 const csvRows = (count: number): string[] =>

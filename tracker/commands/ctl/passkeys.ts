@@ -1,6 +1,6 @@
 // Implements `skep ctl passkeys`, which manages passkeys: personal announce URLs that work with unmodified
 // clients. It lists them with their usage, and adds, shows, revokes and rotates them. The cluster generates
-// the passkeys, unless they are imported (common/passkey-import.ts).
+// the passkeys, unless they are imported (commands/ctl/passkey-import.ts).
 
 import { ExitError, UsageError } from '@skep/cli/command.ts'
 import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/cli/options/arguments.ts'
@@ -9,19 +9,19 @@ import { formatColumns } from '@skep/cli/terminal/table.ts'
 import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
-import { FEED_OPTIONS, printTransferFeed } from './accounting/feed.ts'
-import { announcePortsOf, announceTiersOf, clusterAnnounceTiers } from './common/endpoints.ts'
+import { announcePortsOf, announceTiersOf, clusterAnnounceTiers } from './endpoints.ts'
+import { FEED_OPTIONS, printTransferFeed } from './feed.ts'
 import {
   EXPIRES_OPTION,
   formatExpiry,
   formatLastSeen,
   parseLifetimeSeconds,
   unixSecondsToIsoTime,
-} from './common/lifetime.ts'
-import { fetchAllPasskeys, fetchFirstPasskeys } from './common/pagination.ts'
-import { importPasskeys } from './common/passkey-import.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { suggestClosestName } from './common/suggestions.ts'
+} from './lifetime.ts'
+import { fetchAllPasskeys, fetchFirstPasskeys } from './pagination.ts'
+import { importPasskeys } from './passkey-import.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
+import { suggestClosestName } from './suggestions.ts'
 
 const PASSKEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'import', 'show', 'revoke', 'rotate', 'feed'] as const
 const PASSKEY_SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const

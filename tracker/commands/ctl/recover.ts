@@ -10,7 +10,7 @@ import { loadCore } from '@skep/raft'
 import { openLog } from '../../replica/log/store.ts'
 import { recoverAsSoleMember } from '../../replica/membership/recover.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 export const RECOVER_COMMANDS: readonly CtlSubcommand[] = [
   {

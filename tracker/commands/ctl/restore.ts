@@ -10,6 +10,7 @@ import { describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, IO, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { backupChunksOf, type ClusterClient } from '../../admin/client/client.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { advertisedReplicaAddressOf } from '../../config/validation.ts'
 import { openLog } from '../../replica/log/store.ts'
@@ -33,10 +34,9 @@ import {
 import { type RestoreDifference, restoreDifference } from '../../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { backupChunksOf, type ClusterClient } from './common/client.ts'
-import type { CtlContext } from './common/subcommand.ts'
-import { randomHashKey } from './shards/backup.ts'
-import { atShard, findShardLeaders, hasOtherShards } from './shards/leaders.ts'
+import { randomHashKey } from './shard-backup.ts'
+import { atShard, findShardLeaders, hasOtherShards } from './shard-leaders.ts'
+import type { CtlContext } from './subcommand.ts'
 
 /**
  * Required free disk space for a restore, as a multiple of the backup's size: one copy in the log and two

@@ -15,9 +15,9 @@ import * as v from 'valibot'
 import { settingToProtoValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { SETTING_LIMITS } from '../../swarm/table/settings.ts'
-import { formatSettingsTable, protoJson } from './common/format.ts'
-import { fetchAllClientKeys } from './common/pagination.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { formatSettingsTable, protoJson } from './format.ts'
+import { fetchAllClientKeys } from './pagination.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
   {

@@ -7,6 +7,7 @@ import { IO } from '@skep/cli/exit-codes.ts'
 import { parseChoice } from '@skep/cli/options/arguments.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { SnapshotResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { backupChunksOf } from '../../admin/client/client.ts'
 import {
   type BackupHeader,
   encodeBackupWithChecksum,
@@ -18,12 +19,11 @@ import {
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { rehashSnapshot } from '../../swarm/machine/backup-conversion.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
-import { backupChunksOf } from './common/client.ts'
-import { protoJson } from './common/format.ts'
-import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
+import { protoJson } from './format.ts'
 import { readBackupHeader, runRestore, shardOfBackup } from './restore.ts'
-import { backupOfAllShards, loadBackup, mergeBackups, randomHashKey } from './shards/backup.ts'
-import { hasOtherShards } from './shards/leaders.ts'
+import { backupOfAllShards, loadBackup, mergeBackups, randomHashKey } from './shard-backup.ts'
+import { hasOtherShards } from './shard-leaders.ts'
+import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './subcommand.ts'
 
 export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   {

@@ -1,8 +1,8 @@
 // Implements `skep ctl status`, which prints the replica's status once or every second.
 
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { formatStatusTable, printRefresh, protoJson } from './common/format.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { formatStatusTable, printRefresh, protoJson } from './format.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 export const STATUS_COMMANDS: readonly CtlSubcommand[] = [
   {

@@ -5,7 +5,7 @@ import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE, TEMPORARY } from '@skep/cli/exit-codes.ts'
 import { durationBetween, parseArgument } from '@skep/cli/options/arguments.ts'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   {

@@ -10,15 +10,10 @@ import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/clus
 import { ROLES_ASCENDING, type Role } from '../../admin/auth/roles.ts'
 import { PROTO_ROLE_BY_NAME } from '../../admin/control/credential-handlers.ts'
 import { deriveControlApiToken, deriveListingToken } from '../../admin/keys/network-key.ts'
-import { credentialsOf } from './common/connection.ts'
-import {
-  EXPIRES_OPTION,
-  formatExpiry,
-  parseLifetimeSeconds,
-  unixSecondsToIsoTime,
-} from './common/lifetime.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { suggestClosestName } from './common/suggestions.ts'
+import { credentialsOf } from './connection.ts'
+import { EXPIRES_OPTION, formatExpiry, parseLifetimeSeconds, unixSecondsToIsoTime } from './lifetime.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
+import { suggestClosestName } from './suggestions.ts'
 
 /** Tokens that are derived from the network key. */
 const TOKEN_DERIVERS_BY_ACTION: { readonly [what: string]: (networkKey: string) => string } = {

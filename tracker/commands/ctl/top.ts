@@ -8,8 +8,8 @@ import {
   type TopResponse,
   TopResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { printRefresh, protoJson } from './common/format.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { printRefresh, protoJson } from './format.ts'
+import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 export const TOP_COMMANDS: readonly CtlSubcommand[] = [
   {

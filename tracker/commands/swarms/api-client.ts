@@ -7,9 +7,9 @@ import { createConnectTransport } from '@connectrpc/connect-node'
 import { FAILURE, TEMPORARY } from '@skep/cli/exit-codes.ts'
 import type { Invocation } from '@skep/cli/subcommand.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { bearerInterceptor } from '../ctl/common/client.ts'
-import { CallError, connectionFailure } from '../ctl/common/connection.ts'
-import { networkErrorCode } from '../ctl/common/failover.ts'
+import { bearerInterceptor } from '../../admin/client/client.ts'
+import { networkErrorCode } from '../../admin/client/failover.ts'
+import { CallError, connectionFailure } from '../ctl/connection.ts'
 import type { TrackerConnection } from './connection-options.ts'
 
 export type TrackerClient = Client<typeof Tracker>

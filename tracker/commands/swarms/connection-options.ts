@@ -2,11 +2,11 @@
 // bearer token. Errors name the token's source, never the token itself.
 
 import type { Command } from '@skep/cli/command.ts'
+import { CA_OPTION, httpsOptionsForCa } from '../../admin/client/tls-options.ts'
 import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'
 import { localControlUrlOf, otherReplicaUrls } from '../../config/known-replicas.ts'
 import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
-import { credentialsOf } from '../ctl/common/connection.ts'
-import { CA_OPTION, httpsOptionsForCa } from '../ctl/common/tls-options.ts'
+import { credentialsOf } from '../ctl/connection.ts'
 import { parseEndpoints } from './base-urls.ts'
 
 /** Adds `--http` and the flags that select the token and CA. */

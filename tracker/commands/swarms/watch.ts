@@ -8,7 +8,7 @@ import type {
   WatchSwarmsRequestSchema,
   WatchSwarmsResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { CallError } from '../ctl/common/connection.ts'
+import { CallError } from '../ctl/connection.ts'
 import type { FailoverClient, TrackerClient } from './api-client.ts'
 
 /** Delay before the first reconnect. It doubles with each failed attempt, up to MAX_BACKOFF_MS. */

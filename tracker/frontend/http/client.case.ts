@@ -18,9 +18,9 @@ import { APPLIED } from '../../threads/outcome.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { RpcPermission } from '../rpc/permissions.ts'
 import { type TrackerServiceOptions, trackerRpcHandlerFactory } from '../rpc/tracker-service.ts'
-import { connectErrorResponse } from './common/messages.ts'
 import type { TrackedConnection } from './connection-owner.ts'
 import { LocalReplica, type LocalReplicaOptions } from './local-replica.case.ts'
+import { connectErrorResponse } from './request/messages.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from './server.ts'
 
 export type HttpTestSetup = {

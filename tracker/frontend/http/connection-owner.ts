@@ -4,12 +4,12 @@
 import type { Socket } from 'node:net'
 import type { StallDetector } from '../../threads/stall-detector.ts'
 import type { HttpTracker } from './announce/tracker.ts'
-import type { TrustedNetworks } from './common/address.ts'
-import type { HttpCounts } from './common/counters.ts'
-import type { RequestHead } from './common/messages.ts'
-import type { AddressQuota, ConnectionSource, EventLoopWorkBudget, Schedulable } from './common/scheduling.ts'
 import type { FastPathParser } from './fast-path.ts'
+import type { TrustedNetworks } from './request/address.ts'
+import type { HttpCounts } from './request/counters.ts'
+import type { RequestHead } from './request/messages.ts'
 import type { Router } from './router.ts'
+import type { AddressQuota, ConnectionSource, EventLoopWorkBudget, Schedulable } from './scheduling.ts'
 
 /**
  * The protocol that a connection switches to from HTTP/1.1. A RequestHead is the upgrade request of a

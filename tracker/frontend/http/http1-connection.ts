@@ -8,24 +8,24 @@ import { TLS_HANDSHAKE_BYTE } from '@skep/cli/tls/server-tls.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
 import { httpResponse } from './announce/responses.ts'
-import type { ClientAddress } from './common/address.ts'
+import type { ConnectionOwner, ProtocolUpgradeTarget } from './connection-owner.ts'
+import { MAX_REQUEST_HEAD_BYTES } from './fast-path.ts'
+import { Http1Exchange, isIncompleteRequestHead } from './http1-exchange.ts'
+import { WRITE_HIGH_WATER_MARK_BYTES } from './listeners.ts'
+import type { ClientAddress } from './request/address.ts'
 import {
   connectErrorResponse,
   type HttpResponse,
   MAX_RPC_BODY_BYTES,
   toHttpResponse,
-} from './common/messages.ts'
+} from './request/messages.ts'
 import {
   type AddressQuota,
   type ConnectionSource,
   MAX_CONNECTION_WORK_PER_ITERATION,
   SLOW_PATH_REQUEST_WORK_UNITS,
   workUnitsOf,
-} from './common/scheduling.ts'
-import type { ConnectionOwner, ProtocolUpgradeTarget } from './connection-owner.ts'
-import { MAX_REQUEST_HEAD_BYTES } from './fast-path.ts'
-import { Http1Exchange, isIncompleteRequestHead } from './http1-exchange.ts'
-import { WRITE_HIGH_WATER_MARK_BYTES } from './listeners.ts'
+} from './scheduling.ts'
 import { isWebSocketUpgrade } from './websocket-upgrade.ts'
 
 /** Responses to pipelined requests are flushed when they reach this many bytes. */

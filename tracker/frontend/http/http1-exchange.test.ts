@@ -18,9 +18,9 @@ import {
   twentyBytesFilledWith,
   waitUntil,
 } from './client.case.ts'
-import { headerValue } from './common/messages.ts'
 import { FastPathParser } from './fast-path.ts'
 import { Http1Exchange } from './http1-exchange.ts'
+import { headerValue } from './request/messages.ts'
 
 const { port, frontEnd: front } = await setUp(null)
 

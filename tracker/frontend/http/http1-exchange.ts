@@ -4,8 +4,8 @@
 
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { Duplex } from 'node:stream'
-import { type HttpResponse, MAX_RPC_BODY_BYTES, type RequestHead } from './common/messages.ts'
 import { MAX_REQUEST_HEAD_BYTES } from './fast-path.ts'
+import { type HttpResponse, MAX_RPC_BODY_BYTES, type RequestHead } from './request/messages.ts'
 import { parseTarget } from './routes.ts'
 
 /** The empty line that ends a request head, and also a chunked body (RFC 9112, sections 2.1 and 7.1). */

@@ -9,16 +9,16 @@ import {
 } from 'node:http2'
 import type { Socket } from 'node:net'
 import { monotonicMs } from '../../threads/state.ts'
-import type { ClientAddress } from './common/address.ts'
-import { type HttpResponse, MAX_RPC_BODY_BYTES, type RequestHead } from './common/messages.ts'
+import type { ConnectionOwner } from './connection-owner.ts'
+import type { ClientAddress } from './request/address.ts'
+import { type HttpResponse, MAX_RPC_BODY_BYTES, type RequestHead } from './request/messages.ts'
+import { parseTarget } from './routes.ts'
 import {
   type AddressQuota,
   type ConnectionSource,
   SLOW_PATH_REQUEST_WORK_UNITS,
   workUnitsOf,
-} from './common/scheduling.ts'
-import type { ConnectionOwner } from './connection-owner.ts'
-import { parseTarget } from './routes.ts'
+} from './scheduling.ts'
 
 /** Maximum number of concurrent streams per connection. */
 const MAX_STREAMS_PER_CONNECTION = 100

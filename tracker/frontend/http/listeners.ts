@@ -3,7 +3,7 @@
 // minutes after an accepted connection is reset.
 
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
-import { ListenError } from './common/listen-error.ts'
+import { ListenError } from './listen-error.ts'
 
 /** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
 const LISTEN_BACKLOG = 1024

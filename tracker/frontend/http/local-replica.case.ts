@@ -2,7 +2,7 @@
 // front end's changes from its rings and applies them to a real swarm table on the same thread, or reports a
 // configured failure instead.
 
-import type { PublishOutcome } from '../../replica/thread/common/publication-queue.ts'
+import type { PublishOutcome } from '../../replica-thread/publication-queue.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -76,7 +76,7 @@ export class LocalReplica {
 
   /**
    * Fake of the replica thread's command that registers a torrent's name and size
-   * (replica/thread/commands.ts).
+   * (replica-thread/commands.ts).
    */
   readonly publish = async (record: Int32Array): Promise<PublishOutcome> => {
     if (this.publicationsToReportAsMoved-- > 0) return 'moved'

@@ -4,7 +4,7 @@
 
 import type { Socket } from 'node:net'
 import { PROXY, ProxyHeader } from '@skep/wire/net/proxy-header.ts'
-import { type ClientAddress, clientAddressFromBytes, parseAddress } from './common/address.ts'
+import { type ClientAddress, clientAddressFromBytes, parseAddress } from './request/address.ts'
 
 /** A version 1 PROXY header is one text line, such as `PROXY TCP4 192.0.2.1 203.0.113.5 6881 8168`. */
 const V1_PREFIX = 'PROXY '

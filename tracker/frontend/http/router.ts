@@ -6,8 +6,9 @@ import type { ResponseRecipient } from './announce/pending-request.ts'
 import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
 import { HTTP_UNAVAILABLE, RETRY_AFTER_SECONDS } from './announce/responses.ts'
 import { ANNOUNCE_REQUEST, type HttpTracker, SCRAPE_REQUEST } from './announce/tracker.ts'
-import { addressText, type ClientAddress, type TrustedNetworks } from './common/address.ts'
-import type { HttpCounts } from './common/counters.ts'
+import { PAGE_HEADERS, type Page, type PageDataSources, renderPage, textPage } from './pages/pages.ts'
+import { addressText, type ClientAddress, type TrustedNetworks } from './request/address.ts'
+import type { HttpCounts } from './request/counters.ts'
 import {
   connectErrorResponse,
   type HttpResponse,
@@ -15,14 +16,9 @@ import {
   type RequestHead,
   type RpcHandler,
   toHttpResponse,
-} from './common/messages.ts'
-import {
-  type ConnectionSource,
-  type EventLoopWorkBudget,
-  PAGE_RENDER_WORK_UNITS,
-} from './common/scheduling.ts'
-import { PAGE_HEADERS, type Page, type PageDataSources, renderPage, textPage } from './pages/pages.ts'
+} from './request/messages.ts'
 import { appendPasskeyToQuery, matchTrackerRoute } from './routes.ts'
+import { type ConnectionSource, type EventLoopWorkBudget, PAGE_RENDER_WORK_UNITS } from './scheduling.ts'
 
 /** HTTP Strict Transport Security (RFC 6797) for 180 days. */
 const HSTS = { 'Strict-Transport-Security': 'max-age=15552000' }

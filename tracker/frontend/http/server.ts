@@ -14,9 +14,17 @@ import { monotonicMs, SharedReplicaState } from '../../threads/state.ts'
 import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import { httpResponse } from './announce/responses.ts'
 import { HttpTracker } from './announce/tracker.ts'
-import { type ClientAddress, parseAddress, TrustedNetworks } from './common/address.ts'
-import { createHttpCounters, type HttpCounts } from './common/counters.ts'
-import { headerValue, type RequestHead, type RpcHandler } from './common/messages.ts'
+import type { ConnectionOwner, ProtocolUpgradeTarget, TrackedConnection } from './connection-owner.ts'
+import { FastPathParser } from './fast-path.ts'
+import { Http1Connection } from './http1-connection.ts'
+import { Http2Connection } from './http2-connection.ts'
+import { Listeners } from './listeners.ts'
+import { type PageDataSources, singleFlight } from './pages/pages.ts'
+import { readProxyPreamble } from './proxy-protocol.ts'
+import { type ClientAddress, parseAddress, TrustedNetworks } from './request/address.ts'
+import { createHttpCounters, type HttpCounts } from './request/counters.ts'
+import { headerValue, type RequestHead, type RpcHandler } from './request/messages.ts'
+import { Router } from './router.ts'
 import {
   type AddressQuota,
   AddressQuotas,
@@ -26,15 +34,7 @@ import {
   type Schedulable,
   WEBSOCKET_MESSAGE_WORK_UNITS,
   workUnitsOf,
-} from './common/scheduling.ts'
-import type { ConnectionOwner, ProtocolUpgradeTarget, TrackedConnection } from './connection-owner.ts'
-import { FastPathParser } from './fast-path.ts'
-import { Http1Connection } from './http1-connection.ts'
-import { Http2Connection } from './http2-connection.ts'
-import { Listeners } from './listeners.ts'
-import { type PageDataSources, singleFlight } from './pages/pages.ts'
-import { readProxyPreamble } from './proxy-protocol.ts'
-import { Router } from './router.ts'
+} from './scheduling.ts'
 import { TlsHandshakeQueue } from './tls-handshakes.ts'
 import {
   UpgradedConnection,

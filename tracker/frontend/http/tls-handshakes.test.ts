@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AddressQuota } from './common/scheduling.ts'
+import { AddressQuota } from './scheduling.ts'
 import { TlsHandshakeQueue } from './tls-handshakes.ts'
 
 test('limits TLS handshakes per event loop iteration and alternates between addresses', () => {

@@ -1,7 +1,7 @@
 // Schedules TLS handshakes. One handshake costs as much as many announces, so only a few start per event loop
 // iteration, round-robin by address. The connection limits bound the queues.
 
-import type { AddressQuota } from './common/scheduling.ts'
+import type { AddressQuota } from './scheduling.ts'
 
 /**
  * Maximum number of TLS handshakes started per event loop iteration, over all addresses. They take about 5 ms

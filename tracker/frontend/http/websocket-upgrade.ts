@@ -2,10 +2,10 @@
 // against this port's connection limits until it closes, so that all clients of the port share one limit.
 
 import type { Socket } from 'node:net'
-import type { ClientAddress } from './common/address.ts'
-import type { RequestHead } from './common/messages.ts'
-import type { AddressQuota, Schedulable } from './common/scheduling.ts'
+import type { ClientAddress } from './request/address.ts'
+import type { RequestHead } from './request/messages.ts'
 import { matchTrackerRoute } from './routes.ts'
+import type { AddressQuota, Schedulable } from './scheduling.ts'
 
 /**
  * Lets a WebSocket use the work budget that its client address has per event loop iteration.

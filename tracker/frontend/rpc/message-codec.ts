@@ -9,13 +9,13 @@ import type {
   PublicationSchema,
   ScrapeResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import type { PresentedCredential, SignedRpcFields } from '../../announce/auth/presented-credential.ts'
 import type { Publication } from '../../swarm/table/publications.ts'
-import type { PresentedCredential, SignedRpcFields } from '../auth/presented-credential.ts'
 import type { FailureKind, RequestCodec } from '../http/announce/codec.ts'
 import type { ResponseRecipient } from '../http/announce/pending-request.ts'
 import type { AnnounceQuery, ScrapeQuery } from '../http/announce/query.ts'
 import type { AnnounceIntervals, SwarmCounts } from '../http/announce/responses.ts'
-import { addressText, type ClientAddress } from '../http/common/address.ts'
+import { addressText, type ClientAddress } from '../http/request/address.ts'
 
 /**
  * The Connect error code for each kind of failure, as in the control API. After Unavailable a client can

@@ -21,7 +21,7 @@ import {
   connectErrorResponse,
   MAX_RPC_BODY_BYTES,
   type RpcRequest,
-} from '../http/common/messages.ts'
+} from '../http/request/messages.ts'
 import { compileValidator, formatViolation } from './validation.ts'
 
 /** Path prefix of the Tracker service's RPCs. */

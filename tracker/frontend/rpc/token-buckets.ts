@@ -1,8 +1,8 @@
 // Per-address rate limiting with token buckets, for requests that occupy memory for a long time, such as
 // publishing a torrent. It tracks a bounded number of addresses.
 
-import type { ClientAddress } from '../http/common/address.ts'
-import { addressKeyOf } from '../http/common/scheduling.ts'
+import type { ClientAddress } from '../http/request/address.ts'
+import { addressKeyOf } from '../http/scheduling.ts'
 
 /**
  * Maximum number of tracked addresses (/64 prefixes for IPv6). The least recently seen one is evicted first.

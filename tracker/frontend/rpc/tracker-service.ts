@@ -15,19 +15,19 @@ import {
   AnnounceRequest_Event as Event,
   Tracker,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import type { SignedRpcFields } from '../../announce/auth/presented-credential.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import type { SignedRpcFields } from '../auth/presented-credential.ts'
 import { ANNOUNCE_REQUEST, REQUEST_EXPIRED_MESSAGE, SCRAPE_REQUEST } from '../http/announce/tracker.ts'
-import { addressText, type ClientAddress } from '../http/common/address.ts'
-import type { RpcHandler } from '../http/common/messages.ts'
+import { addressText, type ClientAddress } from '../http/request/address.ts'
+import type { RpcHandler } from '../http/request/messages.ts'
 import {
   type CallResponse,
   connectErrorResponse,
   isStreamingResponse,
   type RpcRequest,
   type StreamCallResponse,
-} from '../http/common/messages.ts'
+} from '../http/request/messages.ts'
 import type { RpcContext } from '../http/server.ts'
 import { type RpcAnnounce, RpcAnnounceScrapeCodec, type RpcCredential } from './message-codec.ts'
 import type { NamedPeers } from './peer-names.ts'

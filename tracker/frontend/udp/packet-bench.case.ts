@@ -1,8 +1,8 @@
 // Runs the real packet handler without sockets or threads, for fuzzing and for tests that build datagrams
 // byte by byte. The caller decides whether each swarm change commits or fails.
 
-import type { ChangeAdmission } from '../../ratelimit/admission.ts'
-import { LonelyPeerIntervals } from '../../ratelimit/lonely-peers.ts'
+import type { ChangeAdmission } from '../../announce/ratelimit/admission.ts'
+import { LonelyPeerIntervals } from '../../announce/ratelimit/lonely-peers.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'

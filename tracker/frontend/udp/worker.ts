@@ -4,12 +4,12 @@
 
 import { writeFileSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
-import { createChangeAdmission } from '../../ratelimit/admission.ts'
-import { LonelyPeerIntervals } from '../../ratelimit/lonely-peers.ts'
+import { createChangeAdmission } from '../../announce/ratelimit/admission.ts'
+import { LonelyPeerIntervals } from '../../announce/ratelimit/lonely-peers.ts'
 import { ForwardQueue } from '../../shard/forward/queue.ts'
-import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
@@ -134,7 +134,7 @@ function createShutdownCheck(config: UdpWorkerConfig): () => boolean {
 /** Runs the worker loop with batched system calls. Blocks this thread until shutdown. */
 async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
   const { openUdp, Poller, sleepMicroseconds: sleep } = await import('./socket/mmsg.ts')
-  const { setSchedulerSlice } = await import('../../native/scheduler.ts')
+  const { setSchedulerSlice } = await import('../../threads/scheduler.ts')
   if (config.limits.schedulerSliceNanoseconds > 0) setSchedulerSlice(config.limits.schedulerSliceNanoseconds)
   const { sockets, proxied, all } = await openAllSocketsOrNone(config, openUdp)
   const poller = new Poller(all, config.changeRingBuffers.wakeupEventFd)

@@ -1,6 +1,9 @@
 // Passkey checks for WebSocket clients. A connection has one passkey, from its URL, which is checked for
 // every message. Signatures are not supported, because browsers have no client keys.
 
+import { Authenticator } from '../../announce/auth/authenticator.ts'
+import type { PresentedCredential } from '../../announce/auth/presented-credential.ts'
+import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES } from '../../announce/auth/rejections.ts'
 import { PASSKEYS_OFF } from '../../swarm/credentials/credentials.ts'
 import {
   CHANGE_PASSKEY_OFFSET,
@@ -9,9 +12,6 @@ import {
   HAS_PEER_DETAILS_FLAG,
 } from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { Authenticator } from '../auth/authenticator.ts'
-import type { PresentedCredential } from '../auth/presented-credential.ts'
-import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES } from '../auth/rejections.ts'
 import type { AnnouncedState } from './connection/peer-registry.ts'
 
 export class WebPasskeys {

@@ -6,9 +6,9 @@
 // owner. It does the same if a channel is lost.
 
 import { failureReply, scrapeReply, type WebRequest } from '@skep/wire/tracker/web-tracker.ts'
+import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
 import type { ShardClient, SwarmCounts } from '../../shard/forward/client.ts'
 import { type Channel, decodeJson, encodeJson } from '../../shard/transport/channels.ts'
-import { PresentedCredential } from '../auth/presented-credential.ts'
 import type { WebCounts } from './connection/counters.ts'
 import {
   type Client,

@@ -12,7 +12,11 @@ import {
   scrapeReply,
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
-import { type ChangeAdmission, COMMIT_CHANGE, createChangeAdmission } from '../../ratelimit/admission.ts'
+import {
+  type ChangeAdmission,
+  COMMIT_CHANGE,
+  createChangeAdmission,
+} from '../../announce/ratelimit/admission.ts'
 import { memberOfOwnerBit } from '../../swarm/peers/socket-owners.ts'
 import {
   ANNOUNCE_DENIED,

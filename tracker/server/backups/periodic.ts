@@ -11,7 +11,7 @@ import type { Logger } from '@skep/cli/log.ts'
 import { formatMilliseconds } from '@skep/cli/options/values.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { writeBackup } from '../../replica/snapshot/backup-file.ts'
-import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 
 /** Maximum delay before retrying a failed backup. */
 const RETRY_AFTER_FAILURE_MS = 60_000

@@ -18,14 +18,14 @@ import {
 import { createTokenLookup } from '../../admin/control/credentials.ts'
 import { renderPasskeyMetrics } from '../../admin/control/passkey-metrics.ts'
 import { type ControlServer, startControlServer } from '../../admin/control/server.ts'
+import type { StatsPath } from '../../admin/health/health.ts'
 import {
   deriveControlApiToken,
   networkKeyFingerprint,
   type WatchedNetworkKeys,
 } from '../../admin/keys/network-key.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
-import type { StatsPath } from '../../frontend/http/health/health.ts'
-import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import { controlApiHostNamesOf } from '../components.ts'
 import type { PublicTlsSettings } from './tls.ts'

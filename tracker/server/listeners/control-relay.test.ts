@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
-import { parseAddress } from '../../frontend/http/common/address.ts'
-import type { RpcRequest } from '../../frontend/http/common/messages.ts'
+import { parseAddress } from '../../frontend/http/request/address.ts'
+import type { RpcRequest } from '../../frontend/http/request/messages.ts'
 import { ControlRelay } from './control-relay.ts'
 
 type CallOptions = {

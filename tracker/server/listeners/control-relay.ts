@@ -12,12 +12,12 @@ import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { type Caller, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { ROOT_TOKEN_NAME, type TokenAuthenticator } from '../../admin/auth/tokens.ts'
-import { addressText } from '../../frontend/http/common/address.ts'
+import { addressText } from '../../frontend/http/request/address.ts'
 import {
   type CallResponse,
   connectErrorResponse,
   type RpcRequest,
-} from '../../frontend/http/common/messages.ts'
+} from '../../frontend/http/request/messages.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 
 /**

@@ -2,8 +2,8 @@
 // health` is set. The default port is skipped with a warning if it is in use or equals another port of this
 // replica.
 
-import { ListenError } from '../../frontend/http/common/listen-error.ts'
-import { type HealthServer, startHealthServer } from '../../frontend/http/health/health.ts'
+import { type HealthServer, startHealthServer } from '../../admin/health/health.ts'
+import { ListenError } from '../../frontend/http/listen-error.ts'
 import { listenHostsOf } from '../components.ts'
 import type { ControlListener } from './control-listener.ts'
 

@@ -51,7 +51,7 @@ export async function openBaseServices(options: ReplicaRunOptions) {
     stops.push(healthListener.close)
 
     collectGarbageAfterStartup()
-    const native = await import('../../native/release-memory.ts').catch(() => null)
+    const native = await import('../../threads/release-memory.ts').catch(() => null)
     if (native !== null) stops.push(native.startMemoryTrimming())
     return { ...options, networkKey, tls, controlListener, healthListener, close }
   } catch (error) {

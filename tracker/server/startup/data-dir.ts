@@ -2,11 +2,11 @@
 // warnings about weak keys. The checks are in keys/data-dir.ts and keys/network-key.ts.
 
 import type { Logger } from '@skep/cli/log.ts'
-import { prepareDataDir } from '../../admin/keys/data-dir.ts'
 import { keyWarnings } from '../../admin/keys/key-warnings.ts'
 import { readOrGenerateNetworkKey, WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
+import { prepareDataDir } from '../../config/data-dir.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { ReplicaFailed } from '../../replica/thread/handle.ts'
+import { ReplicaFailed } from '../../replica-thread/handle.ts'
 
 /**
  * Opens the data directory and the network key. Rejects with DataDirError or NetworkKeyError, or with

@@ -3,7 +3,7 @@
 
 import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import { isMultiReplica } from '../../config/validation.ts'
-import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica/thread/handle.ts'
+import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica-thread/handle.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import {

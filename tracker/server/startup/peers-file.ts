@@ -5,7 +5,7 @@
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
 import { WatchedFile } from '@skep/cli/files/watched-file.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
-import { ReplicaFailed } from '../../replica/thread/handle.ts'
+import { ReplicaFailed } from '../../replica-thread/handle.ts'
 
 /** Maximum number of addresses in the file. */
 const MAX_REPLICA_ADDRESSES = 64

@@ -11,7 +11,7 @@ import {
 } from '../../config/known-replicas.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
-import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import { connectAddressOf } from '../listeners/http.ts'
 
 const UPDATE_INTERVAL_MS = 2000

@@ -3,7 +3,7 @@
 // replaced by an empty placeholder.
 
 import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
-import { connectErrorResponse } from '../../frontend/http/common/messages.ts'
+import { connectErrorResponse } from '../../frontend/http/request/messages.ts'
 import { type HttpFrontEnd, startHttp } from '../../frontend/http/server.ts'
 import { trackerRpcHandlerFactory } from '../../frontend/rpc/tracker-service.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'

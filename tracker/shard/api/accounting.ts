@@ -6,9 +6,9 @@
 import { Code, ConnectError } from '@connectrpc/connect'
 import type { Transfer } from '../../swarm/accounting/feed.ts'
 import { type Credential, findCredentialByNumber } from '../../swarm/credentials/credentials.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import type { ShardInfo } from '../../swarm/slots/ring/topology.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { ShardRoutes } from '../ring/routes.ts'
-import type { ShardInfo } from '../ring/topology.ts'
 import type { ShardChannels } from '../transport/channels.ts'
 
 /** One shard's transfers, each with the cursor after it, and the cursor before the first. */

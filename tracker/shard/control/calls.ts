@@ -1,9 +1,15 @@
 // The calls that control shards: their messages, and how a caller finds a shard's leader.
 
-import { CONFIG_SHARD } from '../ring/ring.ts'
-import type { ShardRoutes } from '../ring/routes.ts'
-import { findShard, type Migration, type ShardState, type SlotMove, type Topology } from '../ring/topology.ts'
-import type { ConfigProgress } from '../state/config.ts'
+import type { ConfigProgress } from '../../swarm/slots/config.ts'
+import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
+import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import {
+  findShard,
+  type Migration,
+  type ShardState,
+  type SlotMove,
+  type Topology,
+} from '../../swarm/slots/ring/topology.ts'
 import { type Registration, ShardRequestError, type ShardSize } from './plan.ts'
 
 /**

@@ -2,10 +2,10 @@
 // other leaders and moves its slots, and shard 0's leader coordinates and distributes the configuration. Each
 // of these tasks starts from the replicated state, so any of them may fail or be interrupted at any point.
 
-import { CONFIG_SHARD } from '../ring/ring.ts'
-import { findShard } from '../ring/topology.ts'
-import { configEntriesFor, configProgressOf, isConfigBehind } from '../state/config.ts'
-import { capacityOf, fillOf, measureSlots } from '../state/slot-data.ts'
+import { configEntriesFor, configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
+import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
+import { findShard } from '../../swarm/slots/ring/topology.ts'
+import { capacityOf, fillOf, measureSlots } from '../../swarm/slots/slot-data.ts'
 import type { ReplicaReport, ShardCall, ShardResponse } from './calls.ts'
 import { Coordinator } from './coordinator.ts'
 import { LoadMeter } from './load.ts'

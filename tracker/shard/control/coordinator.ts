@@ -2,11 +2,17 @@
 // balances the load, and commits the resulting topologies (plan.ts). The other shards learn the plan by
 // gossip and carry it out themselves. All progress is in the logs, so a new leader simply continues.
 
-import { CONFIG_SHARD } from '../ring/ring.ts'
-import { EPOCH_SHIFT } from '../ring/routes.ts'
-import { findShard, pendingMoves, type SlotMove, slotMovesOf, type Topology } from '../ring/topology.ts'
-import { MAX_TOPOLOGY_BYTES } from '../state/applier.ts'
-import { HAND_OVER_DONE } from '../state/hand-over.ts'
+import { MAX_TOPOLOGY_BYTES } from '../../swarm/slots/applier.ts'
+import { HAND_OVER_DONE } from '../../swarm/slots/hand-over.ts'
+import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
+import { EPOCH_SHIFT } from '../../swarm/slots/ring/routes.ts'
+import {
+  findShard,
+  pendingMoves,
+  type SlotMove,
+  slotMovesOf,
+  type Topology,
+} from '../../swarm/slots/ring/topology.ts'
 import type { AdminRequest, Gossip } from './calls.ts'
 import { collectLoad } from './load.ts'
 import type { ShardNode } from './node.ts'

@@ -1,8 +1,8 @@
 // Measures the request load of one replica, and collects the reports of all replicas.
 
-import { ALL_SLOTS, SLOT_COUNT } from '../ring/ring.ts'
-import type { ShardRoutes } from '../ring/routes.ts'
-import { toWords } from '../state/commands.ts'
+import { toWords } from '../../swarm/slots/commands.ts'
+import { ALL_SLOTS, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
+import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { ReplicaReport, ShardCaller } from './calls.ts'
 
 const UPDATE_INTERVAL_MS = 1000

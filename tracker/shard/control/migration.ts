@@ -1,12 +1,12 @@
 // The work of a shard's leader that moves data to other shards: its part of the plan, and the hand-over of
-// its accounting when it retires. tracker/shard/state/applier.ts describes the entries of a migration.
+// its accounting when it retires. tracker/swarm/slots/applier.ts describes the entries of a migration.
 
-import { CONFIG_SHARD } from '../ring/ring.ts'
-import { findShard, type Migration, type SlotMove } from '../ring/topology.ts'
-import { isSameAttempt } from '../state/applier.ts'
-import { NO_PAYLOAD, shardEntry } from '../state/commands.ts'
-import { HAND_OVER_DONE, readHandOverChunk } from '../state/hand-over.ts'
-import { exportSlots, type SlotChunk } from '../state/slot-data.ts'
+import { isSameAttempt } from '../../swarm/slots/applier.ts'
+import { NO_PAYLOAD, shardEntry } from '../../swarm/slots/commands.ts'
+import { HAND_OVER_DONE, readHandOverChunk } from '../../swarm/slots/hand-over.ts'
+import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
+import { findShard, type Migration, type SlotMove } from '../../swarm/slots/ring/topology.ts'
+import { exportSlots, type SlotChunk } from '../../swarm/slots/slot-data.ts'
 import type { ShardNode } from './node.ts'
 
 /** Above this many requests per second on the leader, migrations are small and leave pauses. */

@@ -3,12 +3,12 @@
 // simulator runs the same code as a real replica.
 
 import type { TableWriter } from '../../swarm/peers/table.ts'
-import { SLOT_COUNT } from '../ring/ring.ts'
-import { EPOCH_SHIFT, ShardRoutes } from '../ring/routes.ts'
-import { findShard } from '../ring/topology.ts'
-import { importBlocker } from '../state/applier.ts'
-import { type ShardCommand, shardEntry } from '../state/commands.ts'
-import { configProgressOf } from '../state/config.ts'
+import { importBlocker } from '../../swarm/slots/applier.ts'
+import { type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
+import { configProgressOf } from '../../swarm/slots/config.ts'
+import { SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
+import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { type Gossip, type RoutingReport, type SendCall, ShardCaller } from './calls.ts'
 import { ShardRequestError } from './plan.ts'
 

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { ALL_SLOTS, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../ring/ring.ts'
-import type { Topology } from '../ring/topology.ts'
+import { ALL_SLOTS, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
+import type { Topology } from '../../swarm/slots/ring/topology.ts'
 import * as plan from './plan.ts'
 
 const range = (length: number): number[] => Array.from({ length }, (_, i) => i)

@@ -1,6 +1,6 @@
 // The coordinator's decisions, as pure functions from a topology to the next one.
 
-import { ALL_SLOTS, CONFIG_SHARD, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../ring/ring.ts'
+import { ALL_SLOTS, CONFIG_SHARD, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import {
   findShard,
   type PlannedMove,
@@ -8,8 +8,8 @@ import {
   type ShardInfo,
   type ShardPhase,
   type Topology,
-} from '../ring/topology.ts'
-import { MAX_FILL_AFTER_MIGRATION, type TableUsage, USAGE_NAMES } from '../state/slot-data.ts'
+} from '../../swarm/slots/ring/topology.ts'
+import { MAX_FILL_AFTER_MIGRATION, type TableUsage, USAGE_NAMES } from '../../swarm/slots/slot-data.ts'
 
 /** A shard is overloaded above this multiple of the mean load, and then sheds slots down to the next one. */
 export const OVERLOAD_RATIO = 1.12

@@ -3,12 +3,13 @@
 // address and the passkey. It never forwards a request. It runs on the replica thread, so the table and the
 // ownership of slots cannot change during a read.
 
-import { Authenticator } from '../../frontend/auth/authenticator.ts'
-import { AUTH_ACCEPTED, PASSKEY_NOT_SENT_OVER_UDP } from '../../frontend/auth/rejections.ts'
-import * as admissions from '../../ratelimit/admission.ts'
-import { LonelyPeerIntervals } from '../../ratelimit/lonely-peers.ts'
+import { Authenticator } from '../../announce/auth/authenticator.ts'
+import { AUTH_ACCEPTED, PASSKEY_NOT_SENT_OVER_UDP } from '../../announce/auth/rejections.ts'
+import * as admissions from '../../announce/ratelimit/admission.ts'
+import { LonelyPeerIntervals } from '../../announce/ratelimit/lonely-peers.ts'
 import { PASSKEYS_OFF } from '../../swarm/credentials/credentials.ts'
 import * as announces from '../../swarm/queries/announce.ts'
+import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import * as change from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { APPLIED, MOVED, REFUSED } from '../../threads/outcome.ts'
@@ -16,7 +17,6 @@ import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
 import type { SharedReplicaState } from '../../threads/state.ts'
-import type { ShardRoutes } from '../ring/routes.ts'
 import * as records from './records.ts'
 
 const { COMMIT_CHANGE, REJECT_CHANGE, SHED_REANNOUNCE_SECONDS } = admissions

@@ -2,8 +2,8 @@
 // in exactly one shard, which a migration can prevent for a moment.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ALL_SLOTS, SLOT_COUNT } from '../ring/ring.ts'
-import type { ShardRoutes } from '../ring/routes.ts'
+import { ALL_SLOTS, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
+import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { ShardCallFailed, type ShardChannels } from '../transport/channels.ts'
 
 const MAX_ATTEMPTS = 8

@@ -2,11 +2,11 @@
 // owner are the first word of its info_hash.
 
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { allocateFrontEndRings } from '../../threads/producer.ts'
 import { allocateSharedStateBuffer, SERVING, SharedReplicaState } from '../../threads/state.ts'
-import { ShardRoutes } from '../ring/routes.ts'
 import { Executor } from './executor.ts'
 import { Forwarder } from './forwarder.ts'
 import { allocateForwardQueues, ForwardQueue } from './queue.ts'

@@ -8,12 +8,12 @@
 // and Hahne, 1998). One client therefore gets at most three quarters, and a new client nearly always finds
 // room.
 
+import { MAX_SHARDS } from '../../swarm/slots/ring/ring.ts'
+import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import * as change from '../../swarm/table/change.ts'
 import { mixWordIntoHash } from '../../swarm/table/hashing.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { allocateWordRingBuffer, WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
-import { MAX_SHARDS } from '../ring/ring.ts'
-import type { ShardRoutes } from '../ring/routes.ts'
 import * as records from './records.ts'
 
 const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, IPV6_FLAG } = change

@@ -50,7 +50,7 @@ export const MAX_RESPONSE_WORDS = RESPONSE_HEADER_WORDS + MAX_NUMWANT * 10
 export const STATUS_OK = 0
 /** Status: the access lists forbid the torrent. */
 export const STATUS_DENIED = 1
-/** Status: the passkey was rejected. The detail is a code from frontend/auth/rejections.ts. */
+/** Status: the passkey was rejected. The detail is a code from announce/auth/rejections.ts. */
 export const STATUS_UNAUTHORIZED = 2
 /** Status: the owning shard cannot store changes now. */
 export const STATUS_REFUSED = 3

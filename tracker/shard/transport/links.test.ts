@@ -7,9 +7,9 @@ import type { TransportCallbacks } from '../../replica/transport/frames/types.ts
 import { NetworkKeys } from '../../replica/transport/psk.ts'
 import { TcpTransport } from '../../replica/transport/tcp.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { ShardRoutes } from '../ring/routes.ts'
 import { type Channel, MAX_MESSAGE_BYTES, ShardChannels } from './channels.ts'
 import { ShardLinks } from './links.ts'
 

@@ -1,4 +1,4 @@
-// A simulated member's network: the counterpart of replica/thread/common/network.ts, over simulated messages
+// A simulated member's network: the counterpart of replica-thread/network.ts, over simulated messages
 // instead of sockets. Frames use the real encoding, and connections and admission follow simplified versions
 // of the real rules. TLS is not simulated.
 
@@ -6,7 +6,6 @@ import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import { type AdvertisedAddress, AdvertisedAddresses } from '../../replica/directory/advertised-addresses.ts'
 import type { Directory } from '../../replica/directory/directory.ts'
 import { MembersNotInDirectory } from '../../replica/membership/unknown-members.ts'
-import type { NetworkEventHandler } from '../../replica/thread/common/network.ts'
 import { FrameWriter } from '../../replica/transport/frame-writer.ts'
 import { raftMessageType, WireClock } from '../../replica/transport/frames/echo.ts'
 import {
@@ -36,6 +35,7 @@ import {
   type OutgoingStream,
 } from '../../replica/transport/frames/types.ts'
 import type { StreamConnection } from '../../replica/transport/stream.ts'
+import type { NetworkEventHandler } from '../../replica-thread/network.ts'
 import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
 import { createResendOldBatchInjector } from '../canaries.ts'
 import { FIRST_NON_RAFT_MESSAGE_TYPE } from '../env/trace.ts'
@@ -178,7 +178,7 @@ export class SimulatedNetwork {
 
   /**
    * Returns the members whose advertised address differs from the directory, as in
-   * replica/thread/common/network.ts.
+   * replica-thread/network.ts.
    */
   changedMemberAddresses(): readonly AdvertisedAddress[] {
     const { directory, handler } = this

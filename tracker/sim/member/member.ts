@@ -1,6 +1,6 @@
 // Runs the production member in the simulator. Bootstrap, log, Raft, apply, batching, leases, elections,
 // snapshots and membership changes are the real code. This module replaces only the thread around them (see
-// replica/thread/main-loop.ts) with one in virtual time.
+// replica-thread/main-loop.ts) with one in virtual time.
 
 import type { ConfState, Entry } from '@skep/raft'
 import { memberIdsOf, rejectionIfNotMember } from '../../replica/directory/directory.ts'
@@ -21,9 +21,9 @@ import { MembershipController } from '../../replica/membership/controller.ts'
 import type { MembershipRequest } from '../../replica/membership/requests.ts'
 import { restoreSnapshot } from '../../replica/ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../../replica/snapshot/streams.ts'
-import type { PendingRingBatch, RingFeed } from '../../replica/thread/changes/feed.ts'
-import { MemberRoster } from '../../replica/thread/common/roster.ts'
-import type { MemberReports } from '../../replica/thread/common/status-report.ts'
+import type { PendingRingBatch, RingFeed } from '../../replica-thread/feed.ts'
+import { MemberRoster } from '../../replica-thread/roster.ts'
+import type { MemberReports } from '../../replica-thread/status-report.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { SERVING, STARTING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
@@ -252,7 +252,7 @@ class SimulatedMember implements SimulatedMemberProcess {
 
   /**
    * If the cluster has rejected this process for running from a copied disk, persists that. Always rethrows
-   * the error, as replica/thread/main-loop.ts does.
+   * the error, as replica-thread/main-loop.ts does.
    */
   private async persistCopyRejectionAndThrow(error: unknown, log: LogStore): Promise<never> {
     if (error instanceof IncarnationRejected) {
@@ -262,7 +262,7 @@ class SimulatedMember implements SimulatedMemberProcess {
     throw error
   }
 
-  /** Returns true if a graceful stop can finish, as in replica/thread/shutdown.ts. */
+  /** Returns true if a graceful stop can finish, as in replica-thread/shutdown.ts. */
   private canFinishShutdown(): boolean {
     const { gracefulStopState, environment } = this
     const member = this.raftMember!

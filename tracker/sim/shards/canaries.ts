@@ -3,14 +3,14 @@
 
 import type { Gossip } from '../../shard/control/calls.ts'
 import { ShardNode } from '../../shard/control/node.ts'
-import { EPOCH_SHIFT, ShardRoutes } from '../../shard/ring/routes.ts'
-import { ShardApplier } from '../../shard/state/applier.ts'
-import type { ShardCommand } from '../../shard/state/commands.ts'
 import { Accounting } from '../../swarm/accounting/accounting.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { SessionLedger } from '../../swarm/accounting/ledger.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
+import { ShardApplier } from '../../swarm/slots/applier.ts'
+import type { ShardCommand } from '../../swarm/slots/commands.ts'
+import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 
 /** Plants a bug and returns the function that removes it. */
 type Canary = () => () => void

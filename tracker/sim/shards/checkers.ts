@@ -1,11 +1,11 @@
 // The invariants of a sharded deployment. Each function throws an AssertionError if one is violated.
 
 import assert from 'node:assert/strict'
-import { ALL_SLOTS, SLOT_COUNT } from '../../shard/ring/ring.ts'
-import type { ShardRoutes } from '../../shard/ring/routes.ts'
-import { configProgressOf } from '../../shard/state/config.ts'
 import { listCredentials } from '../../swarm/credentials/credentials.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
+import { configProgressOf } from '../../swarm/slots/config.ts'
+import { ALL_SLOTS, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
+import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { tableChecksum } from '../../swarm/snapshot/snapshot.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { Random } from '@skep/testing/sim/random.ts'
 import { type AdminRequest, ShardCaller } from '../../shard/control/calls.ts'
-import { findShard } from '../../shard/ring/topology.ts'
+import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { checkSettledState, checkSingleOwner, hasSettled } from './checkers.ts'
 import { SimDeployment, type SimShard } from './deployment.ts'
 import { Workload } from './workload.ts'

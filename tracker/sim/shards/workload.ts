@@ -3,7 +3,6 @@
 
 import { readOwnTransfers } from '../../admin/control/accounting.ts'
 import { ShardAccounting } from '../../shard/api/accounting.ts'
-import { toWords } from '../../shard/state/commands.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import {
@@ -13,6 +12,7 @@ import {
   hybridPairsEntry,
   settingsEntry,
 } from '../../swarm/entries/entry.ts'
+import { toWords } from '../../swarm/slots/commands.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import * as change from '../../swarm/table/change.ts'
 import type { SimDeployment, SimReplica } from './deployment.ts'

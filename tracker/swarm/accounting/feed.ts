@@ -11,7 +11,7 @@
 //   16-17  bytes downloaded (float64)
 //   18-19  bytes uploaded (float64)
 //
-// Only a record that a removed shard handed over has an origin (tracker/shard/state/hand-over.ts).
+// Only a record that a removed shard handed over has an origin (tracker/swarm/slots/hand-over.ts).
 //
 // The checksum lets a reader detect a record that is being overwritten, or is not yet loaded from a snapshot.
 

@@ -16,7 +16,7 @@ import { RecordTable } from './record-table.ts'
 const INFO_HASH_WORDS = 5
 const V1_HASH_OFFSET = 6
 
-/** Number of records that are copied to other shards together (tracker/shard/state/config.ts). */
+/** Number of records that are copied to other shards together (tracker/swarm/slots/config.ts). */
 export const HYBRID_PAIRS_PER_PAGE = 1024
 
 export class HybridPairs {

@@ -19,7 +19,7 @@
 //   14-18  info_hash, all zero for any torrent; for a token or an imported passkey, 14-21 hold its hash
 //   22-29  name in UTF-8, zero-padded
 //   30     free list link
-//   31     in a sharded deployment, the configuration version of the last change (tracker/shard/state/config.ts)
+//   31     in a sharded deployment, the configuration version of the last change (tracker/swarm/slots/config.ts)
 //
 // A reused slot gets a new generation, so an old passkey matches no record.
 

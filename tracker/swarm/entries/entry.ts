@@ -15,7 +15,7 @@
 //   access list      word 3: list | operation << 8; word 4: revision; then five words per info_hash
 //   denied networks  word 3: operation; word 4: revision; then five words per network
 //   hybrid pairs     word 3: 1 to remove, 0 to register; then a v1 and a v2 info_hash per pair
-//   shard            JSON like the other kinds, then a payload (tracker/shard/state/commands.ts)
+//   shard            JSON like the other kinds, then a payload (tracker/swarm/slots/commands.ts)
 //   other kinds      word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
 //
 // Credential entries are built in tracker/swarm/credentials/credential-entry.ts.

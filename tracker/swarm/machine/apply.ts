@@ -2,9 +2,6 @@
 // it is deterministic, so the same entries produce the same bytes on every member. Peers expire here too,
 // based on the time in the entries.
 
-import { ShardRoutes } from '../../shard/ring/routes.ts'
-import { ShardApplier } from '../../shard/state/applier.ts'
-import { decodeShardEntry } from '../../shard/state/commands.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
 import { CredentialIssuer } from '../credentials/issuer.ts'
@@ -42,6 +39,9 @@ import {
 } from '../peers/socket-owners.ts'
 import { TableWriter } from '../peers/table.ts'
 import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
+import { ShardApplier } from '../slots/applier.ts'
+import { decodeShardEntry } from '../slots/commands.ts'
+import { ShardRoutes } from '../slots/ring/routes.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
 import { RestoreStaging } from '../snapshot/staging.ts'
 import { type AccessList, changeAccessList } from '../table/access.ts'

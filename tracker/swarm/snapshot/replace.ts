@@ -4,11 +4,11 @@
 // that have expired under its settings and torrents that its access lists deny are skipped. No other state is
 // changed.
 
-import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { rebuildDualStackState } from '../peers/dual-stack.ts'
 import { lifetimeBuckets } from '../peers/expiry.ts'
 import type { TableWriter } from '../peers/table.ts'
 import { hasWebPeers } from '../peers/web-peers.ts'
+import { ShardRoutes } from '../slots/ring/routes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import { PEER_DETAIL_WORDS } from '../table/change.ts'

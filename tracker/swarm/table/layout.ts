@@ -256,7 +256,7 @@ export const CTRL_LOCAL_SHARD_OFFSET = 1025
 export const CTRL_CONFIG_VERSION_OFFSET = 1026
 /** Offset of the milliseconds (float64) by which the deployment's shared clock is ahead of cluster time. */
 export const CTRL_SHARED_CLOCK_LEAD_OFFSET = 1028
-/** Offset of one word per slot of the ring (tracker/shard/ring/routes.ts). */
+/** Offset of one word per slot of the ring (tracker/swarm/slots/ring/routes.ts). */
 export const CTRL_SLOTS_OFFSET = 2048
 /** Offset of the configuration version at which each of 1,024 pages of hybrid torrents last changed. */
 export const CTRL_HYBRID_PAGE_VERSIONS_OFFSET = 3072
@@ -329,7 +329,7 @@ export type StoreBuffers = {
   readonly countsBeforeWrite: SharedArrayBuffer
   /** Indexes of `credentialRecords` (tracker/swarm/credentials/credential-index.ts). Not in snapshots. */
   readonly credentialIndex: SharedArrayBuffer
-  /** This replica's request counts per slot (tracker/shard/ring/routes.ts). Not in snapshots. */
+  /** This replica's request counts per slot (tracker/swarm/slots/ring/routes.ts). Not in snapshots. */
   readonly slotRequests: SharedArrayBuffer
 }
 

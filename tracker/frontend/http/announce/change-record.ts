@@ -12,7 +12,7 @@ import {
   hashPeerIdentity,
   IPV6_FLAG,
 } from '../../../swarm/table/change.ts'
-import type { ClientAddress } from '../common/address.ts'
+import type { ClientAddress } from '../request/address.ts'
 import { type AnnounceQuery, swapBytes32 } from './query.ts'
 
 /**

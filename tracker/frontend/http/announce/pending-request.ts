@@ -2,7 +2,7 @@
 // whether the announce was committed to the Raft log.
 
 import type { PendingCommit } from '../../../threads/pending.ts'
-import type { ClientAddress } from '../common/address.ts'
+import type { ClientAddress } from '../request/address.ts'
 import type { RequestCodec } from './codec.ts'
 
 /**

@@ -4,6 +4,7 @@
 // are parameters that claim a client address.
 
 import { SIGNATURE_LENGTH } from '@skep/wire/crypto/signing.ts'
+import { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import {
   COMPLETED_EVENT_FLAG,
   KIND_PUT_PEER,
@@ -11,7 +12,6 @@ import {
   SEEDER_FLAG,
   STARTED_EVENT_FLAG,
 } from '../../../swarm/table/change.ts'
-import { PresentedCredential } from '../../auth/presented-credential.ts'
 
 /** Maximum length of a request target (path and query), in bytes. */
 export const MAX_REQUEST_TARGET_BYTES = 8192

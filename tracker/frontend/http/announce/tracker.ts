@@ -3,20 +3,23 @@
 // read lease, all requests wait in a bounded queue. This module has no sockets or timers; server.ts drives
 // it.
 
+import { Authenticator } from '../../../announce/auth/authenticator.ts'
+import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
+import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES } from '../../../announce/auth/rejections.ts'
 import {
   type ChangeAdmission,
   COMMIT_CHANGE,
   createChangeAdmission,
   REJECT_CHANGE,
   SHED_REANNOUNCE_SECONDS,
-} from '../../../ratelimit/admission.ts'
-import { LonelyPeerIntervals } from '../../../ratelimit/lonely-peers.ts'
+} from '../../../announce/ratelimit/admission.ts'
+import { LonelyPeerIntervals } from '../../../announce/ratelimit/lonely-peers.ts'
 import {
   ACTION_RATE_LIMITED,
   ACTION_SERVED,
   ACTION_DENIED as DENIED_NETWORK,
   TopTalkersSampler,
-} from '../../../ratelimit/top-talkers.ts'
+} from '../../../announce/ratelimit/top-talkers.ts'
 import { type ShardClient, swarmCountsOf } from '../../../shard/forward/client.ts'
 import * as records from '../../../shard/forward/records.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
@@ -43,11 +46,8 @@ import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
 import type { StallDetector } from '../../../threads/stall-detector.ts'
 import { type SharedReplicaState, STOPPING } from '../../../threads/state.ts'
-import { Authenticator } from '../../auth/authenticator.ts'
-import type { PresentedCredential } from '../../auth/presented-credential.ts'
-import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
-import { addressClassOf, type ClientAddress } from '../common/address.ts'
-import type { HttpCounts } from '../common/counters.ts'
+import { addressClassOf, type ClientAddress } from '../request/address.ts'
+import type { HttpCounts } from '../request/counters.ts'
 import { writeChangeRecord } from './change-record.ts'
 import type { FailureKind, RequestCodec } from './codec.ts'
 import { IntervalJitter } from './interval-jitter.ts'

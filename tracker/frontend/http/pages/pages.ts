@@ -3,7 +3,7 @@
 
 import type { ProbeResult } from '@skep/cli/probe-server.ts'
 import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
-import { headerValue, type RequestHead } from '../common/messages.ts'
+import { headerValue, type RequestHead } from '../request/messages.ts'
 import { announceUrls, CONTENT_SECURITY_POLICY, type Stats, startPage, statsPage } from './html.ts'
 
 export type PageDataSources = {

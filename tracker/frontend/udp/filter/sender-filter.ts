@@ -3,14 +3,14 @@
 // Reading a datagram costs a fifth of responding to it, so this keeps the shared kernel queue short. While no
 // network is denied and nothing queues, datagrams are only sampled.
 
-import type { RateLimiter } from '../../../ratelimit/rate-limiter.ts'
-import { SenderCounters } from '../../../ratelimit/senders.ts'
+import type { RateLimiter } from '../../../announce/ratelimit/rate-limiter.ts'
+import { SenderCounters } from '../../../announce/ratelimit/senders.ts'
 import {
   ACTION_DENIED,
   ACTION_RATE_LIMITED,
   ACTION_SERVED,
   TopTalkersSampler,
-} from '../../../ratelimit/top-talkers.ts'
+} from '../../../announce/ratelimit/top-talkers.ts'
 import { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { ACTION_ANNOUNCE, isEventAnnounce, isNonStartEventAnnounce } from '../protocol/constants.ts'

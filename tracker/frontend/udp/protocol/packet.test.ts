@@ -11,7 +11,7 @@ import {
   encodeRequest,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { ChangeAdmission } from '../../../ratelimit/admission.ts'
+import { ChangeAdmission } from '../../../announce/ratelimit/admission.ts'
 import { accessListChangeEntry } from '../../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'

@@ -4,14 +4,20 @@
 // enabled (passkeys.ts).
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
+import { Authenticator } from '../../../announce/auth/authenticator.ts'
+import {
+  AUTH_ACCEPTED,
+  MISSING_CREDENTIAL,
+  PASSKEY_NOT_SENT_OVER_UDP,
+} from '../../../announce/auth/rejections.ts'
 import {
   type ChangeAdmission,
   COMMIT_CHANGE,
   REJECT_CHANGE,
   SHED_CHANGE,
   SHED_REANNOUNCE_SECONDS,
-} from '../../../ratelimit/admission.ts'
-import type { LonelyPeerIntervals } from '../../../ratelimit/lonely-peers.ts'
+} from '../../../announce/ratelimit/admission.ts'
+import type { LonelyPeerIntervals } from '../../../announce/ratelimit/lonely-peers.ts'
 import * as records from '../../../shard/forward/records.ts'
 import type { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
 import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../../../swarm/credentials/credentials.ts'
@@ -34,8 +40,6 @@ import * as change from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { APPLIED, MOVED, REFUSED } from '../../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../../threads/ring.ts'
-import { Authenticator } from '../../auth/authenticator.ts'
-import { AUTH_ACCEPTED, MISSING_CREDENTIAL, PASSKEY_NOT_SENT_OVER_UDP } from '../../auth/rejections.ts'
 import {
   ANNOUNCES,
   ANNOUNCES_COMMITTED,

@@ -3,6 +3,13 @@
 // nothing. BEP 41 does not cover scrapes, so those cannot carry a passkey.
 
 import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
+import type { Authenticator } from '../../../announce/auth/authenticator.ts'
+import { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
+import {
+  AUTH_FAILURE_MESSAGES,
+  MISSING_CREDENTIAL,
+  PASSKEY_NOT_SENT_OVER_UDP,
+} from '../../../announce/auth/rejections.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
 import { Announcer } from '../../../swarm/queries/announce.ts'
 import {
@@ -14,13 +21,6 @@ import {
   IPV6_FLAG,
 } from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import type { Authenticator } from '../../auth/authenticator.ts'
-import { PresentedCredential } from '../../auth/presented-credential.ts'
-import {
-  AUTH_FAILURE_MESSAGES,
-  MISSING_CREDENTIAL,
-  PASSKEY_NOT_SENT_OVER_UDP,
-} from '../../auth/rejections.ts'
 import { type Inbox, MAX_DATAGRAM_BYTES } from '../socket/slots.ts'
 
 /** BEP 41 option types. */

@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { encodePasskey } from '../../../announce/auth/passkey.ts'
 import { addCredentialEntry } from '../../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../../../swarm/entries/entry.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../../threads/state.ts'
-import { encodePasskey } from '../../auth/passkey.ts'
 import {
   connectionIdOf,
   connectRequest,

@@ -1,4 +1,4 @@
-// Batched UDP with recvmmsg(2) and sendmmsg(2). Where native calls are unavailable (native/libc.ts),
+// Batched UDP with recvmmsg(2) and sendmmsg(2). Where native calls are unavailable (threads/libc.ts),
 // importing this module throws and dgram.ts is used instead. Receiving never blocks; `Poller` waits for data.
 
 import { getSystemErrorName } from 'node:util'
@@ -23,7 +23,7 @@ import {
   usleep,
   write,
   writePointer,
-} from '../../../native/libc.ts'
+} from '../../../threads/libc.ts'
 import { AF_INET, AF_INET6, Inbox, Outbox } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { PresentedCredential } from '../../auth/presented-credential.ts'
+import { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import { type Client, PeerRegistry } from './peer-registry.ts'
 
 test('one address gets a quarter of the peers, and ten addresses do not lock out another', () => {

@@ -2,9 +2,9 @@
 // knows the others' peer IDs, so it must resist impersonation. The first connection of a peer is never
 // evicted, the one that announced last receives offers, and all of them receive answers.
 
+import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import { shrinkingShareOf } from '../../../swarm/accounting/shrinking-share.ts'
-import type { PresentedCredential } from '../../auth/presented-credential.ts'
-import { addressKeyOf } from '../../http/common/scheduling.ts'
+import { addressKeyOf } from '../../http/scheduling.ts'
 
 /** Maximum number of peers per replica. Each takes about 300 bytes. */
 export const MAX_PEERS_PER_REPLICA = 262_144

@@ -6,8 +6,8 @@
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
-import { PresentedCredential } from '../../auth/presented-credential.ts'
-import { fitsBufferLimit } from '../../http/common/scheduling.ts'
+import { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
+import { fitsBufferLimit } from '../../http/scheduling.ts'
 import type { WebCounts } from './counters.ts'
 import type { Client, ClientIpAddress, WebPeer } from './peer-registry.ts'
 

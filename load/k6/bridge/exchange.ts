@@ -1,0 +1,495 @@
+// Sends all scripts' UDP requests to one tracker. Requests go out in batches from source sockets that each
+// hold a connection ID, and are retransmitted after 15 * 2^n seconds (BEP 15). Every response is checked
+// against what was announced. Every job completes: a request that times out counts as `lost`, and one that
+// could not be sent in time counts as `held`.
+
+import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
+import { InFlight } from '../../generator/in-flight.ts'
+import { type SourceLayout, socketOf } from '../../generator/model.ts'
+import { hashWordPair } from '../../generator/random.ts'
+import { writeAnnounceFields, writeConnect, writeScrape } from '../../generator/requests.ts'
+import type { LoadSockets } from '../../generator/sockets.ts'
+import { countFaults, matchResponse, read32 } from '../../generator/verify.ts'
+import { Job } from './job.ts'
+import { type AnnouncedPeers, portOf, writeInfoHash } from './peers.ts'
+import type { LoadStats } from './statistics.ts'
+
+export type ExchangeSettings = {
+  /** Seed from which the torrents and peers are derived. */
+  readonly seed: number
+  /** A request without a response for this long counts as lost. */
+  readonly timeoutMs: number
+  /** Delay before the first retransmission. It doubles with each one. */
+  readonly firstRetransmitDelayMs: number
+  /**
+   * Maximum number of in-flight requests from unpaced batches. A receiver with a default socket buffer drops
+   * datagrams beyond about 270.
+   */
+  readonly maxUnpacedRequestsInFlight: number
+  /** Maximum requests per second. */
+  readonly maxRequestsPerSecond: number
+  /** BEP 41 options appended to each announce. */
+  readonly bep41OptionBytes: Uint8Array
+}
+
+/**
+ * BEP 15 lets a client use a connection ID for one minute. It is renewed earlier, after
+ * `CONNECTION_ID_RENEW_MS`.
+ */
+const CONNECTION_ID_LIFETIME_MS = 60_000
+const CONNECTION_ID_RENEW_MS = 50_000
+/** Retry interval for connect requests. */
+const CONNECT_RETRY_MS = 1000
+/** Interval between timeout scans. */
+const TIMEOUT_SCAN_INTERVAL_MS = 10
+/** Maximum number of requests in flight, over all scripts. */
+const MAX_IN_FLIGHT = 16_384
+/** Maximum number of requests sent per loop iteration, so that responses are read in between. */
+const MAX_SENDS_PER_ITERATION = 512
+/** Burst allowance of the rate limit, in milliseconds at the maximum rate. */
+const BURST_ALLOWANCE_MS = 20
+/** Kinds of in-flight request: the bridge's own connect, and a job's request. */
+const [KIND_CONNECT, KIND_JOB] = [1, 2]
+const PLACEHOLDER_JOB = new Job(
+  {
+    action: 0,
+    event: 0,
+    numwant: 0,
+    id: 0,
+    firstTorrentNumber: 0,
+    firstPeerNumber: 0,
+    bytesLeft: 0,
+    torrentCount: 1,
+    requestCount: 1,
+    sendDurationMs: 0,
+    seeders: 0,
+    latencyReportMode: 0,
+    infoHashesPerScrape: 1,
+  },
+  0,
+  () => {},
+)
+
+export class Exchange {
+  private readonly sockets: LoadSockets
+  private readonly sourceLayout: SourceLayout
+  readonly announcedPeers: AnnouncedPeers
+  private readonly stats: LoadStats
+  private readonly settings: ExchangeSettings
+  private readonly inFlight: InFlight
+  private readonly jobs: Job[] = []
+  /**
+   * Per slot: the owning job, the deadline, the next retransmission time and the number of retransmissions.
+   */
+  private readonly jobBySlot: Job[]
+  private readonly deadlineAt: Float64Array
+  private readonly retransmitAt: Float64Array
+  private readonly retransmitCounts: Uint8Array
+  /**
+   * Per source: the connection ID, when it was received, when one was last requested, and the slots waiting
+   * to be sent.
+   */
+  private readonly connectionIdHigh: Int32Array
+  private readonly connectionIdLow: Int32Array
+  private readonly connectionIdReceivedAt: Float64Array
+  private readonly connectSentAt: Float64Array
+  private readonly unsentSlotsBySource: number[][]
+  private readonly datagramLengths: Int32Array
+  private readonly announce = {
+    connectionIdHigh: 0,
+    connectionIdLow: 0,
+    transactionId: 0,
+    peerIndexInTorrent: 0,
+    event: 0,
+    numWant: 0,
+  }
+  private lastTimeoutScanAtMs = 0
+  private lastReceivedAt = Number.NEGATIVE_INFINITY
+  private allowanceUpdatedAt = 0
+  private sendAllowance = 0
+
+  constructor(
+    io: LoadSockets,
+    places: SourceLayout,
+    announced: AnnouncedPeers,
+    stats: LoadStats,
+    settings: ExchangeSettings,
+  ) {
+    this.sockets = io
+    this.sourceLayout = places
+    this.announcedPeers = announced
+    this.stats = stats
+    this.settings = settings
+    this.inFlight = new InFlight(MAX_IN_FLIGHT, io.socketCount, hashWordPair(settings.seed, MAX_IN_FLIGHT))
+    const size = this.inFlight.freeSlotCount
+    this.jobBySlot = new Array(size).fill(PLACEHOLDER_JOB)
+    this.deadlineAt = new Float64Array(size)
+    this.retransmitAt = new Float64Array(size)
+    this.retransmitCounts = new Uint8Array(size)
+    this.connectionIdHigh = new Int32Array(io.socketCount)
+    this.connectionIdLow = new Int32Array(io.socketCount)
+    this.connectionIdReceivedAt = new Float64Array(io.socketCount).fill(Number.NEGATIVE_INFINITY)
+    this.connectSentAt = new Float64Array(io.socketCount).fill(Number.NEGATIVE_INFINITY)
+    this.unsentSlotsBySource = Array.from({ length: io.socketCount }, () => [])
+    this.datagramLengths = new Int32Array(io.maxSlots)
+  }
+
+  add(job: Job): void {
+    this.jobs.push(job)
+  }
+
+  /** True while any job is unfinished. */
+  get hasUnfinishedJobs(): boolean {
+    return this.jobs.length > 0
+  }
+
+  /**
+   * Runs one iteration: receives responses, handles timeouts and sends requests. Returns true if anything was
+   * received.
+   */
+  iterate(now: number): boolean {
+    const received = this.receive()
+    if (now - this.lastTimeoutScanAtMs >= TIMEOUT_SCAN_INTERVAL_MS) this.handleTimeouts(now)
+    this.queueRequests(now)
+    for (let k = 0; k < this.sockets.socketCount; k++) this.sendQueued(k, now)
+    return received
+  }
+
+  close(): void {
+    for (const job of this.jobs.splice(0)) {
+      job.lostRequestCount += job.inFlightRequestCount
+      job.unsentRequestCount += job.request.requestCount - job.startedRequestCount
+      job.onDone(job)
+    }
+    this.sockets.close()
+  }
+
+  /** Queues the jobs' requests in arrival order, as far as the window and the rate limit allow. */
+  private queueRequests(now: number): void {
+    const { inFlight, settings, jobs, sourceLayout } = this
+    const owed = Math.min(now - this.allowanceUpdatedAt, BURST_ALLOWANCE_MS)
+    this.sendAllowance = Math.min(
+      this.sendAllowance + (owed * settings.maxRequestsPerSecond) / 1000,
+      Math.max(1, (BURST_ALLOWANCE_MS * settings.maxRequestsPerSecond) / 1000),
+    )
+    this.allowanceUpdatedAt = now
+    let budget = Math.min(
+      MAX_SENDS_PER_ITERATION,
+      Math.floor(this.sendAllowance),
+      inFlight.freeSlotCount - 3 * this.sockets.socketCount,
+    )
+    // Refill only when half the window is free, because a datagram sent alone costs several times as much.
+    const room = inFlight.freeSlotCount - (MAX_IN_FLIGHT - settings.maxUnpacedRequestsInFlight)
+    const reserve =
+      room >= settings.maxUnpacedRequestsInFlight >> 1
+        ? MAX_IN_FLIGHT - settings.maxUnpacedRequestsInFlight
+        : MAX_IN_FLIGHT
+    for (let j = 0; j < jobs.length && budget > 0; j++) {
+      const job = jobs[j]!
+      const { request } = job
+      const reserved = request.requestCount > 1 && request.sendDurationMs === 0 ? reserve : 0
+      while (
+        budget > 0 &&
+        job.startedRequestCount < request.requestCount &&
+        inFlight.freeSlotCount > reserved &&
+        job.nextDueAtMs() <= now
+      ) {
+        const peer = request.firstPeerNumber + job.startedRequestCount++
+        const torrent =
+          request.torrentCount === 1
+            ? request.firstTorrentNumber
+            : request.firstTorrentNumber + torrentOf(peer, request.torrentCount)
+        // A peer has the same address in every torrent.
+        const k = socketOf(sourceLayout, 0, peer)
+        const slot = inFlight.allocate(KIND_JOB, k, torrent, peer, now)
+        this.jobBySlot[slot] = job
+        this.deadlineAt[slot] = now + settings.timeoutMs
+        this.retransmitAt[slot] = now + settings.firstRetransmitDelayMs
+        this.retransmitCounts[slot] = 0
+        this.unsentSlotsBySource[k]!.push(slot)
+        job.inFlightRequestCount++
+        budget--
+        this.sendAllowance--
+      }
+    }
+  }
+
+  /** Encodes and sends the requests queued for source `k`, once it has a connection ID. */
+  private sendQueued(k: number, now: number): void {
+    const slots = this.unsentSlotsBySource[k]!
+    if (slots.length === 0) return
+    const connects = this.jobBySlot[slots[0]!]!.request.action === CONNECT
+    if (!connects && now - this.connectionIdReceivedAt[k]! > CONNECTION_ID_RENEW_MS) {
+      if (now - this.connectSentAt[k]! > CONNECT_RETRY_MS) this.sendConnect(k, now)
+      if (now - this.connectionIdReceivedAt[k]! > CONNECTION_ID_LIFETIME_MS) return
+    }
+    const { sockets, inFlight } = this
+    const noOptions = this.settings.bep41OptionBytes.length === 0
+    const refused: number[] = []
+    for (let from = 0; from < slots.length; ) {
+      let count = 0
+      let left = 0
+      // Announces of equal size are sent as one buffer, which the kernel segments (UDP GSO).
+      if (noOptions && this.isAnnounce(slots[from]!)) {
+        while (
+          count < sockets.maxSegments &&
+          from + count < slots.length &&
+          this.isAnnounce(slots[from + count]!)
+        ) {
+          this.writeAnnounce(sockets.segmentSendBuffer, count * 98, k, slots[from + count]!)
+          count++
+        }
+        left = sockets.sendSegments(k, count, 98)
+      } else {
+        while (count < sockets.maxSlots && from + count < slots.length) {
+          this.datagramLengths[count] = this.writeRequest(
+            sockets.slotSendBuffer,
+            count * sockets.slotBytes,
+            k,
+            slots[from + count]!,
+          )
+          count++
+        }
+        left = sockets.sendSlots(k, count, this.datagramLengths)
+      }
+      this.stats.counts.sent += left
+      // Datagrams that the kernel did not accept are retried in the next iteration.
+      for (let i = from + left; i < from + count; i++) refused.push(slots[i]!)
+      from += count
+    }
+    for (const slot of slots) if (this.retransmitCounts[slot] === 0) inFlight.sentAtMsBySlot[slot] = now
+    this.unsentSlotsBySource[k] = refused
+  }
+
+  private isAnnounce(slot: number): boolean {
+    const { action } = this.jobBySlot[slot]!.request
+    return this.inFlight.requestKindBySlot[slot] === KIND_JOB && (action === ANNOUNCE || action === 3)
+  }
+
+  private writeRequest(out: Uint8Array, at: number, k: number, slot: number): number {
+    const { inFlight, settings } = this
+    const job = this.jobBySlot[slot]!
+    if (this.isAnnounce(slot)) {
+      this.writeAnnounce(out, at, k, slot)
+      out.set(settings.bep41OptionBytes, at + 98)
+      return 98 + settings.bep41OptionBytes.length
+    }
+    const transaction = inFlight.transactionIdBySlot[slot]!
+    if (!job.isScrape) {
+      writeConnect(out, at, transaction)
+      return 16
+    }
+    writeScrape(out, at, transaction, this.connectionIdHigh[k]!, this.connectionIdLow[k]!)
+    const { firstTorrentNumber, torrentCount, infoHashesPerScrape } = job.request
+    const first = inFlight.torrentBySlot[slot]! - firstTorrentNumber
+    for (let i = 0; i < infoHashesPerScrape; i++)
+      writeInfoHash(out, at + 16 + 20 * i, settings.seed, firstTorrentNumber + ((first + i) % torrentCount))
+    return 16 + 20 * infoHashesPerScrape
+  }
+
+  private writeAnnounce(out: Uint8Array, at: number, k: number, slot: number): void {
+    const { announce, inFlight } = this
+    const { request } = this.jobBySlot[slot]!
+    const peer = inFlight.peerIndexOrHashCountBySlot[slot]!
+    announce.connectionIdHigh = this.connectionIdHigh[k]!
+    announce.connectionIdLow = this.connectionIdLow[k]!
+    announce.transactionId = inFlight.transactionIdBySlot[slot]!
+    const torrent = inFlight.torrentBySlot[slot]!
+    announce.peerIndexInTorrent = peer
+    const left =
+      request.requestCount > 1 && (hashWordPair(peer, 0x5eed) & 0xff) < request.seeders
+        ? 0
+        : request.bytesLeft
+    announce.event = request.event
+    announce.numWant = request.numwant
+    this.announcedPeers.add(torrent, peer)
+    writeInfoHash(out, at + 16, this.settings.seed, torrent)
+    writeAnnounceFields(out, at, announce, this.settings.seed, left, portOf(this.sourceLayout, peer))
+  }
+
+  private sendConnect(k: number, now: number): void {
+    if (this.inFlight.freeSlotCount === 0) return
+    const slot = this.inFlight.allocate(KIND_CONNECT, k, 0, 0, now)
+    this.jobBySlot[slot] = PLACEHOLDER_JOB
+    this.deadlineAt[slot] = now + CONNECT_RETRY_MS
+    this.retransmitAt[slot] = Number.POSITIVE_INFINITY
+    this.retransmitCounts[slot] = 0
+    this.connectSentAt[k] = now
+    this.datagramLengths[0] = 16
+    writeConnect(this.sockets.slotSendBuffer, 0, this.inFlight.transactionIdBySlot[slot]!)
+    this.stats.counts.sent += this.sockets.sendSlots(k, 1, this.datagramLengths)
+  }
+
+  private receive(): boolean {
+    const { sockets } = this
+    let received = false
+    for (let k = 0; k < sockets.socketCount; k++) {
+      if (!sockets.isReadable(k)) continue
+      const n = sockets.receive(k)
+      if (n <= 0) continue
+      received = true
+      const now = performance.now()
+      this.lastReceivedAt = now
+      for (let i = 0; i < n; i++)
+        this.onResponse(k, i * sockets.receiveSlotBytes, sockets.receivedLengths[i]!, now)
+    }
+    return received
+  }
+
+  private onResponse(k: number, at: number, length: number, now: number): void {
+    const { inFlight, stats } = this
+    const { tally } = stats
+    const bytes = this.sockets.receiveBuffer
+    const slot = matchResponse(bytes, at, length, k, inFlight, tally)
+    if (slot < 0) return
+    const job = this.jobBySlot[slot]!
+    const action = read32(bytes, at)
+    if (action === ERROR) {
+      this.onErrorResponse(k, slot, at, length)
+      return
+    }
+    const waited = now - inFlight.sentAtMsBySlot[slot]!
+    const before = countFaults(tally)
+    const wanted = job.isScrape ? SCRAPE : this.isAnnounce(slot) ? ANNOUNCE : CONNECT
+    stats.recordResponse(wanted, waited)
+    if (action !== wanted) tally.wrongAction++
+    else if (wanted === CONNECT) {
+      if (length < 16) tally.wrongLength++
+      else {
+        this.connectionIdHigh[k] = read32(bytes, at + 8)
+        this.connectionIdLow[k] = read32(bytes, at + 12)
+        this.connectionIdReceivedAt[k] = now
+      }
+    } else if (wanted === SCRAPE) this.onScrapeResponse(job, slot, at, length)
+    else {
+      const peers = this.announcedPeers.checkPeerList(
+        bytes,
+        at,
+        length,
+        inFlight.torrentBySlot[slot]!,
+        inFlight.peerIndexOrHashCountBySlot[slot]!,
+        tally,
+      )
+      stats.counts.peers += peers
+      job.returnedPeerCount += peers
+      job.announceIntervalSeconds = read32(bytes, at + 8) >>> 0
+      job.leechers = read32(bytes, at + 12) >>> 0
+      job.seeders = read32(bytes, at + 16) >>> 0
+    }
+    job.protocolViolationCount += countFaults(tally) - before
+    job.recordLatency(waited)
+    this.releaseSlot(slot)
+  }
+
+  private onScrapeResponse(job: Job, slot: number, at: number, length: number): void {
+    const { tally } = this.stats
+    const bytes = this.sockets.receiveBuffer
+    const { infoHashesPerScrape, firstTorrentNumber, torrentCount } = job.request
+    if (length !== 8 + 12 * infoHashesPerScrape) {
+      tally.wrongLength++
+      return
+    }
+    const first = this.inFlight.torrentBySlot[slot]! - firstTorrentNumber
+    for (let i = 0, q = at + 8; i < infoHashesPerScrape; i++, q += 12) {
+      job.seeders = read32(bytes, q) >>> 0
+      job.completedDownloads = read32(bytes, q + 4) >>> 0
+      job.leechers = read32(bytes, q + 8) >>> 0
+      this.announcedPeers.checkCounts(
+        job.leechers,
+        job.seeders,
+        firstTorrentNumber + ((first + i) % torrentCount),
+        tally,
+      )
+    }
+  }
+
+  /**
+   * Handles an error response. A rejected connection ID is renewed once. Any other error completes the
+   * request.
+   */
+  private onErrorResponse(k: number, slot: number, at: number, length: number): void {
+    const text = Buffer.from(
+      this.sockets.receiveBuffer.subarray(at + 8, at + Math.min(length, 120)),
+    ).toString('latin1')
+    const job = this.jobBySlot[slot]!
+    if (/connection/i.test(text) && this.retransmitCounts[slot]! < ID_RENEWED_FLAG) {
+      this.stats.tally.staleConnectionId++
+      this.retransmitCounts[slot]! |= ID_RENEWED_FLAG
+      this.connectionIdReceivedAt[k] = Number.NEGATIVE_INFINITY
+      this.unsentSlotsBySource[k]!.push(slot)
+      return
+    }
+    this.stats.recordError(text)
+    job.errorResponseCount++
+    this.releaseSlot(slot)
+  }
+
+  /** Retransmits or times out overdue requests, and gives up on requests that could not be sent in time. */
+  private handleTimeouts(now: number): void {
+    const { inFlight, settings, stats } = this
+    this.lastTimeoutScanAtMs = now
+    stats.tick(now)
+    for (let slot = 0; slot < this.deadlineAt.length; slot++) {
+      if (inFlight.requestKindBySlot[slot] === 0) continue
+      if (now >= this.deadlineAt[slot]!) this.markLost(slot)
+      else if (
+        now >= this.retransmitAt[slot]! &&
+        now - this.connectionIdReceivedAt[inFlight.socketIndexBySlot[slot]!]! <= CONNECTION_ID_LIFETIME_MS
+      ) {
+        this.retransmitCounts[slot]!++
+        this.retransmitAt[slot] =
+          now + settings.firstRetransmitDelayMs * 2 ** (this.retransmitCounts[slot]! & (ID_RENEWED_FLAG - 1))
+        this.jobBySlot[slot]!.retransmissionCount++
+        stats.counts.retransmitted++
+        this.unsentSlotsBySource[inFlight.socketIndexBySlot[slot]!]!.push(slot)
+      }
+    }
+    const silent = now - this.lastReceivedAt > settings.timeoutMs
+    for (let j = this.jobs.length - 1; j >= 0; j--) {
+      const job = this.jobs[j]!
+      const left = job.request.requestCount - job.startedRequestCount
+      if (left === 0 || now - job.nextDueAtMs() < settings.timeoutMs) continue
+      // If the tracker is silent, that is why the window is full, so count the requests as lost.
+      if (silent) job.lostRequestCount += left
+      else job.unsentRequestCount += left
+      stats.counts[silent ? 'lost' : 'held'] += left
+      job.startedRequestCount = job.request.requestCount
+      this.finishIfComplete(job)
+    }
+  }
+
+  private markLost(slot: number): void {
+    const waiting = this.unsentSlotsBySource[this.inFlight.socketIndexBySlot[slot]!]!
+    const at = waiting.indexOf(slot)
+    if (at >= 0) waiting.splice(at, 1)
+    if (this.inFlight.requestKindBySlot[slot] === KIND_JOB) {
+      this.jobBySlot[slot]!.lostRequestCount++
+      this.stats.counts.lost++
+    }
+    this.releaseSlot(slot)
+  }
+
+  private releaseSlot(slot: number): void {
+    const job = this.jobBySlot[slot]!
+    const belongsToJob = this.inFlight.requestKindBySlot[slot] === KIND_JOB
+    this.inFlight.release(slot)
+    this.jobBySlot[slot] = PLACEHOLDER_JOB
+    if (!belongsToJob) return
+    job.inFlightRequestCount--
+    this.finishIfComplete(job)
+  }
+
+  private finishIfComplete(job: Job): void {
+    if (job.inFlightRequestCount > 0 || job.startedRequestCount < job.request.requestCount) return
+    const at = this.jobs.indexOf(job)
+    if (at < 0) return
+    this.jobs.splice(at, 1)
+    job.onDone(job)
+  }
+}
+
+/** Flag in `retransmitCounts`: this request has already been retried with a new connection ID. */
+const ID_RENEWED_FLAG = 0x80
+
+/** Maps a peer to its torrent, deterministically. */
+const torrentOf = (peer: number, torrents: number): number => (hashWordPair(peer, 0x70aa) >>> 0) % torrents

@@ -1,0 +1,150 @@
+// Runs an unmodified k6 against a real tracker. The thresholds must hold, and a run must fail and terminate
+// when the tracker dies, the bridge dies or k6 cannot keep up. Skipped if k6 is not installed.
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { freePorts } from '@skep/testing/harness/ports.ts'
+import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
+import { findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
+import { openTracker } from '../../generator/reference-tracker.case.ts'
+import { bridgeAddress } from '../bridge/command.ts'
+import { type Bridge, openBridge } from '../bridge/server.ts'
+
+const k6 = findK6()
+const skip = k6 === undefined && `k6: ${HOW_TO_GET_K6}`
+/** k6 is killed after this time, which fails the test. */
+const TIMEOUT_MS = 120_000
+const THRESHOLD_FAILED_EXIT_CODE = 99
+
+function createTempFolder(t: TestContext): string {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-k6-'))
+  t.after(() => rmSync(folder, { recursive: true, force: true }))
+  return folder
+}
+
+test('the steady, life, sessions and http scenarios pass against a real tracker through npm run k6', {
+  skip,
+}, async (t) => {
+  const folder = createTempFolder(t)
+  const [udpPort, httpPort] = (await freePorts(2)) as [number, number]
+  const tracker = startTracker({
+    dataDir: join(folder, 'data'),
+    log: join(folder, 'log'),
+    udpPort,
+    httpPort,
+    hosts: ['127.0.0.1'],
+    extraFlags: ['--memory', '64MiB', '--udp-workers', '1'],
+  })
+  t.after(() => tracker.program.stop())
+  await waitForTrackerReady(tracker)
+  for (const [scenario, target, rate] of [
+    ['steady', `udp://127.0.0.1:${udpPort}/announce`, 500],
+    ['life', `udp://127.0.0.1:${udpPort}/announce`, 5],
+    ['sessions', `udp://127.0.0.1:${udpPort}/announce`, 20],
+    ['http', `http://127.0.0.1:${httpPort}/announce`, 20],
+  ] as const) {
+    const args = ['--target', target, '--rate', String(rate), '--duration', '5s', '--report', folder]
+    const child = spawn(
+      process.execPath,
+      // A very high p99 threshold, so that the test does not depend on timing.
+      [join(import.meta.dirname, 'run.ts'), scenario, ...args, '--p99', '60000'],
+      { stdio: 'ignore', timeout: TIMEOUT_MS },
+    )
+    const [code] = await once(child, 'exit')
+    assert.equal(code, 0, readFileSync(join(folder, `${scenario}.txt`), 'utf8'))
+    const page = readFileSync(join(folder, `${scenario}.html`), 'utf8')
+    assert.match(page, /all thresholds passed/)
+    for (const text of [
+      `Target: ${target}`,
+      `Requested rate: ${rate} `,
+      'Duration: 5 s',
+      ' ms</td>',
+      ' %)</td>',
+    ])
+      assert.ok(page.includes(text), `the report of ${scenario} has "${text}"`)
+    const stats = (await (await fetch(`http://127.0.0.1:${httpPort}/stats`)).json()) as { peers: number }
+    assert.equal(stats.peers, 0, `${scenario} leaves no peer behind`)
+  }
+})
+
+/** Runs a scenario and returns k6's exit code and output. `meanwhile` is called after the first responses. */
+async function runScenario(
+  t: TestContext,
+  scenario: string,
+  rate: number,
+  meanwhile: (bridge: Bridge, closeTracker: () => Promise<void>) => Promise<void>,
+): Promise<[number | null, string]> {
+  const tracker = await openTracker('none', '127.0.0.1')
+  t.after(() => tracker.close())
+  const bridge = await openBridge(0, 'token', {
+    seed: 1,
+    timeoutMs: 1000,
+    firstRetransmitDelayMs: 15_000,
+    maxUnpacedRequestsInFlight: 64,
+    maxRequestsPerSecond: 100_000,
+    sourceAddressCount: 4,
+    engine: 'auto',
+    allowRemoteTrackers: false,
+  })
+  t.after(() => bridge.close())
+  const script = join(import.meta.dirname, '../scripts/scenarios', `${scenario}.ts`)
+  const child = spawn(k6!, ['run', '--quiet', '--address', '', script], {
+    env: {
+      ...process.env,
+      BRIDGE: bridgeAddress(bridge.port, 'token'),
+      TARGET: `udp://127.0.0.1:${tracker.port}`,
+      SECONDS: '5',
+      RATE: String(rate),
+      P99: '60000',
+    },
+    stdio: ['ignore', 'pipe', 'pipe'],
+    timeout: TIMEOUT_MS,
+    killSignal: 'SIGKILL',
+  })
+  let output = ''
+  for (const stream of [child.stdout, child.stderr])
+    stream.setEncoding('utf8').on('data', (text: string) => {
+      output += text
+    })
+  const ended = once(child, 'close')
+  while ((bridge.loads()[0]?.report().waits.announce.count ?? 0) === 0 && child.exitCode === null)
+    await sleep(20)
+  await meanwhile(bridge, tracker.close)
+  return [(await ended)[0], output]
+}
+
+const failedThresholds = (output: string): string =>
+  /thresholds on metrics '([^']*)'/.exec(output)?.[1] ?? output
+
+test('the run fails with tracker_loss when the tracker dies', { skip }, async (t) => {
+  const [code, output] = await runScenario(t, 'life', 5, (_, close) => close())
+  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
+  assert.match(failedThresholds(output), /tracker_loss/)
+})
+
+test('the run fails with tracker_bridge_errors when the bridge dies', { skip }, async (t) => {
+  const [code, output] = await runScenario(t, 'life', 5, (bridge) => bridge.close())
+  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
+  assert.match(failedThresholds(output), /tracker_bridge_errors/)
+})
+
+test('WebSocket sessions end and the run fails when the bridge dies', { skip }, async (t) => {
+  const [code, output] = await runScenario(t, 'sessions', 20, (bridge) => bridge.close())
+  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
+  assert.match(failedThresholds(output), /tracker_bridge_errors/)
+})
+
+test('the run fails with dropped_iterations, not tracker errors, when k6 cannot keep up', {
+  skip,
+}, async (t) => {
+  const [code, output] = await runScenario(t, 'life', 50_000, async () => {})
+  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
+  assert.match(failedThresholds(output), /dropped_iterations/)
+  assert.doesNotMatch(failedThresholds(output), /tracker_violations|tracker_loss/)
+})

@@ -1,0 +1,82 @@
+// Main-thread side of the health port. Starts the health thread and replies to its status requests.
+
+import { Worker } from 'node:worker_threads'
+import type { ProbeResult } from '@skep/cli/probe-server.ts'
+import { ListenError } from '../../frontend/http/listen-error.ts'
+
+export type LivenessAndReadiness = { readonly live: ProbeResult; readonly ready: ProbeResult }
+
+export type HealthOptions = {
+  /** Addresses to listen on. */
+  readonly hosts: readonly string[]
+  /** TCP port. 0 picks a free port, the same on all hosts. */
+  readonly port: number
+  /** If true, the port also serves /stats and /metrics. */
+  readonly servesStats?: boolean
+}
+
+export type HealthThreadMessage =
+  | { readonly kind: 'open'; readonly port: number }
+  | { readonly kind: 'error'; readonly code: string; readonly host: string; readonly port: number }
+  | { readonly kind: 'statusRequest' }
+  | { readonly kind: 'statsRequest'; readonly path: StatsPath }
+
+export type StatsPath = '/stats' | '/metrics'
+/** The main thread's reply to a `statsRequest`. `body` is null if the replica is not running. */
+export type StatsReply = { readonly path: StatsPath; readonly body: string | null }
+
+export type HealthServer = {
+  readonly port: number
+  /** Resolves with the error if the health thread ends unexpectedly. */
+  readonly threadFailure: Promise<Error>
+  close(): Promise<void>
+}
+
+/**
+ * Heap limits of the health thread, in MiB. They are small because the thread serves only a few requests per
+ * minute.
+ */
+const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 32 }
+
+/**
+ * Starts the health thread. `probes` is called for each probe and once per second. `renderStats` returns the
+ * body of /stats or /metrics. Rejects with a ListenError if the port cannot be opened.
+ */
+export async function startHealthServer(
+  options: HealthOptions,
+  probes: () => LivenessAndReadiness,
+  renderStats: (path: StatsPath) => Promise<string | null> = async () => null,
+): Promise<HealthServer> {
+  const worker = new Worker(new URL('./thread.ts', import.meta.url), {
+    workerData: options,
+    name: 'health',
+    resourceLimits: WORKER_HEAP_LIMITS,
+  })
+  let closing = false
+  const ended = new Promise<Error>((resolve) => {
+    worker.once('error', (cause) => resolve(new Error('the health thread failed', { cause })))
+    worker.once('exit', () => closing || resolve(new Error('the health thread exited unexpectedly')))
+  })
+  const close = async (): Promise<void> => {
+    closing = true
+    await worker.terminate()
+  }
+  const opened = new Promise<number>((resolve, reject) => {
+    worker.on('message', (message: HealthThreadMessage) => {
+      if (message.kind === 'statusRequest') worker.postMessage(probes())
+      else if (message.kind === 'statsRequest')
+        void renderStats(message.path)
+          .catch(() => null)
+          .then((body) => worker.postMessage({ path: message.path, body } satisfies StatsReply))
+      else if (message.kind === 'open') resolve(message.port)
+      else reject(new ListenError(message.code, message.host, message.port, 'health-port'))
+    })
+    void ended.then(reject)
+  })
+  try {
+    return { port: await opened, threadFailure: ended, close }
+  } catch (error) {
+    await close()
+    throw error
+  }
+}

@@ -1,0 +1,182 @@
+// Worker thread that serves /livez and /readyz on a separate port, even while the main thread is busy. Each
+// probe requests the status from the main thread. If that does not reply in time, the last known status is
+// used, and after a longer silence the probe fails. At the connection limit an old connection is closed,
+// so idle clients cannot lock out a probe.
+
+import type { IncomingMessage, Server, ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { parentPort, workerData } from 'node:worker_threads'
+import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
+import type { ProbeResult } from '@skep/cli/probe-server.ts'
+import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import type {
+  HealthOptions,
+  HealthThreadMessage,
+  LivenessAndReadiness,
+  StatsPath,
+  StatsReply,
+} from './health.ts'
+
+// An `import` of this module would also load undici (see cli/http/without-undici.ts).
+const { createServer } = process.getBuiltinModule('node:http')
+
+/**
+ * How long a probe waits for the main thread, in milliseconds. The default probe timeout in Kubernetes is one
+ * second.
+ */
+const MAIN_THREAD_REPLY_TIMEOUT_MS = 300
+/** Interval at which the main thread is polled even without probes, in milliseconds. */
+const STATUS_POLL_INTERVAL_MS = 1000
+/**
+ * Readiness fails if the main thread has not replied for this long, because it cannot be serving HTTP. In
+ * milliseconds.
+ */
+const UNREADY_AFTER_MAIN_THREAD_STALL_MS = 10_000
+/** Liveness fails if the main thread has not replied for this long, in milliseconds. */
+const DEAD_AFTER_MAIN_THREAD_STALL_MS = 30_000
+/** Timeout for idle connections and for receiving a request, in milliseconds. */
+const CONNECTION_TIMEOUT_MS = 2000
+/** How long a request for /stats or /metrics may wait for the main thread, in milliseconds. */
+const STATS_TIMEOUT_MS = 30_000
+const MAX_CONNECTIONS = 256
+
+const { hosts, port, servesStats } = workerData as HealthOptions
+let lastProbeResults: LivenessAndReadiness = {
+  live: { ok: true, reason: 'alive' },
+  ready: { ok: false, reason: 'starting' },
+}
+/**
+ * Time at which the main thread was asked for its health and has not replied since, or 0 if it has replied.
+ */
+let statusRequestedAtMs = 0
+let statusReplyCallbacks: (() => void)[] = []
+
+function requestStatus(): void {
+  if (statusRequestedAtMs !== 0) return
+  statusRequestedAtMs = monotonicMs()
+  postToMainThread({ kind: 'statusRequest' })
+}
+
+function postToMainThread(message: HealthThreadMessage): void {
+  parentPort!.postMessage(message)
+}
+
+parentPort!.on('message', (message: LivenessAndReadiness | StatsReply) => {
+  if ('path' in message) return sendStats(message)
+  lastProbeResults = message
+  statusRequestedAtMs = 0
+  for (const callback of statusReplyCallbacks.splice(0)) callback()
+})
+
+/** Asks the main thread for its liveness and readiness. Resolves when it replies or the wait times out. */
+const refreshStatus = (): Promise<void> =>
+  new Promise((resolve) => {
+    const timer = setTimeout(() => {
+      statusReplyCallbacks = statusReplyCallbacks.filter((callback) => callback !== done)
+      resolve()
+    }, MAIN_THREAD_REPLY_TIMEOUT_MS)
+    const done = (): void => {
+      clearTimeout(timer)
+      resolve()
+    }
+    statusReplyCallbacks.push(done)
+    requestStatus()
+  })
+
+function probeResult(path: string): ProbeResult {
+  const unresponsiveMs = statusRequestedAtMs === 0 ? 0 : monotonicMs() - statusRequestedAtMs
+  if (
+    unresponsiveMs <
+    (path === '/livez' ? DEAD_AFTER_MAIN_THREAD_STALL_MS : UNREADY_AFTER_MAIN_THREAD_STALL_MS)
+  )
+    return path === '/livez' ? lastProbeResults.live : lastProbeResults.ready
+  return { ok: false, reason: `the main thread has not responded for ${Math.round(unresponsiveMs / 1000)} s` }
+}
+
+/** The responses that wait for the main thread. Concurrent requests for a path share one reply. */
+const pendingStatsResponses = new Map<StatsPath, Set<ServerResponse>>()
+
+function requestStats(path: StatsPath, response: ServerResponse): void {
+  if (!pendingStatsResponses.has(path)) postToMainThread({ kind: 'statsRequest', path })
+  const waiting = pendingStatsResponses.get(path) ?? new Set()
+  pendingStatsResponses.set(path, waiting.add(response))
+  response.socket?.setTimeout(STATS_TIMEOUT_MS)
+  response.once('close', () => waiting.delete(response))
+}
+
+function sendStats({ path, body }: StatsReply): void {
+  const type =
+    path === '/stats' && body !== null ? 'application/json' : 'text/plain; version=0.0.4; charset=utf-8'
+  for (const response of pendingStatsResponses.get(path) ?? [])
+    response
+      .writeHead(body === null ? 503 : 200, {
+        'Content-Type': type,
+        'Cache-Control': 'no-store',
+        Connection: 'close',
+      })
+      .end(body ?? 'the replica is not running\n')
+  pendingStatsResponses.delete(path)
+}
+
+async function handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  const path = (request.url ?? '').replace(/\?.*$/, '')
+  if (servesStats && (path === '/stats' || path === '/metrics')) return requestStats(path, response)
+  const known = path === '/livez' || path === '/readyz'
+  if (known) await refreshStatus()
+  const {
+    ok,
+    reason,
+    note = '',
+  }: ProbeResult = known
+    ? probeResult(path)
+    : {
+        ok: false,
+        reason: `Not found. The health port serves only ${servesStats ? '/stats, /metrics, ' : ''}/livez and /readyz`,
+      }
+  response.writeHead(ok ? 200 : known ? 503 : 404, {
+    'Content-Type': 'text/plain; charset=utf-8',
+    'Cache-Control': 'no-store',
+    Connection: 'close',
+  })
+  response.end(request.method === 'HEAD' ? undefined : `${ok ? `ok${note && `\n${note}`}` : reason}\n`)
+}
+
+const servers: Server[] = []
+
+async function listen(): Promise<void> {
+  let bound = port
+  for (const host of hosts) {
+    const server = createServer(
+      {
+        headersTimeout: CONNECTION_TIMEOUT_MS,
+        requestTimeout: CONNECTION_TIMEOUT_MS,
+        connectionsCheckingInterval: 1000,
+      },
+      (request, response) => void handleRequest(request, response),
+    )
+    server.on('connection', (socket) => socket.setTimeout(CONNECTION_TIMEOUT_MS, () => socket.destroy()))
+    limitUnauthenticatedConnections(server, MAX_CONNECTIONS)
+    // Respond even if the client has closed its sending side.
+    Object.assign(server, { httpAllowHalfOpen: true })
+    try {
+      await new Promise<void>((resolve, reject) => {
+        server.once('error', reject)
+        server.listen({ host, port: bound, ipv6Only: host === '::' && hosts.includes('0.0.0.0') }, resolve)
+      })
+    } catch (error) {
+      const code = (error as NodeJS.ErrnoException).code ?? 'unknown'
+      const familyMissing = host === '::' && hosts.length > 1
+      if (familyMissing && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(code)) continue
+      postToMainThread({ kind: 'error', code, host, port: bound })
+      return
+    }
+    servers.push(server)
+    bound = (server.address() as AddressInfo).port
+  }
+  setInterval(requestStatus, STATUS_POLL_INTERVAL_MS)
+  postToMainThread({ kind: 'open', port: bound })
+}
+
+await listen()
+collectGarbageAfterStartup()

@@ -1,0 +1,30 @@
+// Swarm filter. Matches a case-insensitive substring of the name or a prefix of the info hash. An empty
+// filter matches all swarms.
+
+import type { SwarmRowReader } from '../../swarm/queries/row.ts'
+import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { decodeName } from '../../swarm/table/publications.ts'
+
+export class SwarmFilter {
+  readonly lowercaseQuery: string
+  /** The filter text if it is hexadecimal and so can be an info hash prefix, otherwise ''. */
+  private readonly hashPrefix: string
+  private readonly routes: ShardRoutes | undefined
+
+  /** With `routes`, swarms that are being copied to or from another shard never match. */
+  constructor(text: string, routes?: ShardRoutes) {
+    this.routes = routes
+    this.lowercaseQuery = text.toLowerCase()
+    this.hashPrefix = /^[0-9a-f]{1,40}$/.test(this.lowercaseQuery) ? this.lowercaseQuery : ''
+  }
+
+  matches(row: SwarmRowReader): boolean {
+    const { lowercaseQuery, hashPrefix } = this
+    if (this.routes?.servesInfoHash(row.infoHash, 0) === false) return false
+    if (lowercaseQuery === '') return true
+    if (hashPrefix !== '' && hexOf(row.infoHash).startsWith(hashPrefix)) return true
+    return row.isPublished && decodeName(row.publishedMetadataWords).toLowerCase().includes(lowercaseQuery)
+  }
+}
+
+const hexOf = (hash: Int32Array<ArrayBuffer>): string => Buffer.from(hash.buffer, 0, 20).toString('hex')

@@ -1,0 +1,75 @@
+// Handler for ListSwarms, which returns one page of the swarm table.
+
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { Code, ConnectError } from '@connectrpc/connect'
+import {
+  type ListedSwarmSchema,
+  ListSwarmsRequest_Order as ListOrder,
+  type ListSwarmsRequest,
+  type ListSwarmsResponseSchema,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { torrentMetadataToProto } from '../../frontend/rpc/message-codec.ts'
+import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
+import type { SwarmRowReader } from '../../swarm/queries/row.ts'
+import { decodePublication } from '../../swarm/table/publications.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import type { ListQuery } from './order.ts'
+import { InvalidPageTokenError, type Paginator } from './pages.ts'
+
+const SORT_ORDER_BY_PROTO_ENUM = {
+  [ListOrder.ORDER_UNSPECIFIED]: 'size',
+  [ListOrder.ORDER_SEEDERS]: 'seeders',
+  [ListOrder.ORDER_LEECHERS]: 'leechers',
+  [ListOrder.ORDER_NAME]: 'name',
+  [ListOrder.ORDER_AGE]: 'age',
+} as const
+/** Number of swarms per page if the request does not set a page size. */
+export const DEFAULT_PAGE_SIZE = 100
+
+export const listQueryOf = ({ filter, order, reverse }: ListSwarmsRequest): ListQuery => ({
+  order: SORT_ORDER_BY_PROTO_ENUM[order as keyof typeof SORT_ORDER_BY_PROTO_ENUM],
+  reverse,
+  filter,
+})
+
+export const invalidPageTokenError = (): ConnectError =>
+  new ConnectError(
+    'page_token does not match this filter and order; start again with an empty page_token',
+    Code.InvalidArgument,
+  )
+
+/** Returns the requested page. Throws `ConnectError` for an invalid page token. */
+export function listSwarms(
+  store: Store,
+  pages: Paginator,
+  request: ListSwarmsRequest,
+): MessageInitShape<typeof ListSwarmsResponseSchema> {
+  const { pageSize, pageToken } = request
+  try {
+    const { rows, nextPageToken, totalRows } = pages.readPage(
+      listQueryOf(request),
+      pageSize || DEFAULT_PAGE_SIZE,
+      pageToken,
+      (row) => listedSwarmOf(row, store),
+    )
+    return { swarms: [...rows], nextPageToken, totalCount: totalRows }
+  } catch (error) {
+    throw error instanceof InvalidPageTokenError ? invalidPageTokenError() : error
+  }
+}
+
+/** Converts a row of the swarm table to a ListedSwarm protobuf message. */
+export function listedSwarmOf(row: SwarmRowReader, store: Store): MessageInitShape<typeof ListedSwarmSchema> {
+  const infoHash = new Uint8Array(row.infoHash.buffer.slice(0))
+  const v1Hash = new HybridPairs(store).v1HashOf(new Int32Array(infoHash.buffer), 0)
+  return {
+    infoHash,
+    seeders: row.seeders,
+    leechers: row.leechers,
+    completed: row.completed,
+    ...(row.isPublished && {
+      publication: torrentMetadataToProto(decodePublication(row.publishedMetadataWords), store.timeMs),
+    }),
+    ...(v1Hash !== null && { hybridInfoHashV1: new Uint8Array(v1Hash.slice().buffer) }),
+  }
+}

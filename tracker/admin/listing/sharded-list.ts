@@ -1,0 +1,147 @@
+// ListSwarms over all shards. The overall order is by sort key, then shard, then torrent number. Each shard
+// returns its next rows after the position in the page token, and this replica merges them. As in pages.ts, a
+// shard caches its order for the following pages, so that no swarm is skipped when the ranking changes.
+
+import { randomBytes } from 'node:crypto'
+import { create, fromJson, type JsonValue, toJson } from '@bufbuild/protobuf'
+import { Code, ConnectError } from '@connectrpc/connect'
+import { ListedSwarmSchema, type ListSwarmsRequest } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { callAllShards, servedSlotsOf } from '../../shard/forward/fan-out.ts'
+import type { ShardChannels } from '../../shard/transport/channels.ts'
+import { SwarmRowReader } from '../../swarm/queries/row.ts'
+import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { SwarmFilter } from './filter.ts'
+import { DEFAULT_PAGE_SIZE, invalidPageTokenError, listedSwarmOf, listQueryOf } from './list.ts'
+import { LIST_SERVICE } from './messages.ts'
+import { forEachMatch, type ListQuery, sortKeyOf } from './order.ts'
+import { queryHashOf, truncateSortKey } from './pages.ts'
+
+/** Maximum number of cached orders, and of their rows together. A row takes about 60 bytes. */
+const MAX_CACHED_LISTS = 64
+const MAX_CACHED_ROWS = 2_000_000
+
+type Position = readonly [sortKey: number | string, shard: number, torrentNumber: number]
+type PartRequest = {
+  readonly query: ListQuery
+  readonly listId: string
+  readonly after: Position | null
+  readonly size: number
+}
+type Part = {
+  readonly slots: number[]
+  readonly rows: { readonly position: Position; readonly swarm: JsonValue }[]
+  readonly totalCount: number
+}
+/** `slots` is the text of the slots that the shard served when it sorted the list. */
+type SortedList = { readonly slots: string; readonly positions: readonly Position[] }
+
+const comparatorOf =
+  ({ reverse }: ListQuery) =>
+  (a: Position, b: Position): number =>
+    (reverse ? -1 : 1) * (a[0] < b[0] ? -1 : a[0] > b[0] ? 1 : a[1] - b[1] || a[2] - b[2])
+
+export class ShardedList {
+  private readonly store: Store
+  private readonly routes: ShardRoutes
+  private readonly channels: ShardChannels
+  private readonly listsById = new Map<string, SortedList>()
+
+  constructor(store: Store, routes: ShardRoutes, channels: ShardChannels) {
+    this.store = store
+    this.routes = routes
+    this.channels = channels
+    channels.handleJsonCalls(LIST_SERVICE, (request: PartRequest) => this.readPart(request))
+  }
+
+  /** Returns the requested page. Throws `ConnectError` for an invalid page token or an unavailable shard. */
+  async listSwarms(request: ListSwarmsRequest) {
+    const query = listQueryOf(request)
+    const size = request.pageSize || DEFAULT_PAGE_SIZE
+    const { listId, after } = parsePageToken(request.pageToken, query)
+    // One additional row shows whether there is another page.
+    const partRequest: PartRequest = { query, listId, after, size: size + 1 }
+    const parts = await callAllShards<Part>(this.routes, this.channels, LIST_SERVICE, partRequest).catch(
+      ({ message }: Error) => {
+        throw new ConnectError(`cannot list all swarms: ${message}`, Code.Unavailable)
+      },
+    )
+    const compare = comparatorOf(query)
+    const rows = parts.flatMap((part) => part.rows).sort((a, b) => compare(a.position, b.position))
+    const token =
+      rows.length > size ? [queryHashOf(query), listId, ...rows[size - 1]!.position.toReversed()] : []
+    return {
+      swarms: rows
+        .slice(0, size)
+        .map(({ swarm }) => fromJson(ListedSwarmSchema, swarm, { ignoreUnknownFields: true })),
+      nextPageToken: Buffer.from(token.join(' ')).toString('base64url'),
+      totalCount: parts.reduce((sum, part) => sum + part.totalCount, 0),
+    }
+  }
+
+  private readPart({ query, listId, after, size }: PartRequest): Part {
+    const { store, routes } = this
+    const slots = servedSlotsOf(routes)
+    const cached = this.listsById.get(listId)
+    const list =
+      cached?.slots === slots.join() ? cached : { slots: slots.join(), positions: this.sortSwarms(query) }
+    const { positions } = list
+    const compare = comparatorOf(query)
+    const row = new SwarmRowReader(store)
+    const filter = new SwarmFilter(query.filter, routes)
+    const rows: Part['rows'] = []
+    for (const position of positions) {
+      if (rows.length === size) break
+      if (after !== null && compare(position, after) <= 0) continue
+      // The torrent may have been removed, and its number reused.
+      if (!row.tryReadTorrent(position[2] * TORRENT_RECORD_WORDS) || !filter.matches(row)) continue
+      rows.push({
+        position,
+        swarm: toJson(ListedSwarmSchema, create(ListedSwarmSchema, listedSwarmOf(row, store))),
+      })
+    }
+    this.cacheList(listId, list)
+    return { slots: slots.filter((slot) => routes.serves(slot)), rows, totalCount: positions.length }
+  }
+
+  private sortSwarms(query: ListQuery): Position[] {
+    const { store, routes } = this
+    // Publication times are on each shard's own clock, so they are compared as Unix times.
+    const clockOffsetSeconds = Math.round((Date.now() - store.timeMs) / 1000)
+    const positions: Position[] = []
+    forEachMatch(store, new SwarmFilter(query.filter, routes), (row, torrentNumber) => {
+      let key = sortKeyOf(row, query.order)
+      if (typeof key === 'string') key = truncateSortKey(key).lastSortKey
+      else if (query.order === 'age' && row.isPublished) key -= clockOffsetSeconds
+      positions.push([key, routes.localShard, torrentNumber])
+    })
+    return positions.sort(comparatorOf(query))
+  }
+
+  private cacheList(id: string, list: SortedList): void {
+    const { listsById } = this
+    listsById.delete(id)
+    listsById.set(id, list)
+    let rows = [...listsById.values()].reduce((sum, { positions }) => sum + positions.length, 0)
+    for (const [oldestId, { positions }] of listsById) {
+      if (listsById.size === 1 || (listsById.size <= MAX_CACHED_LISTS && rows <= MAX_CACHED_ROWS)) break
+      listsById.delete(oldestId)
+      rows -= positions.length
+    }
+  }
+}
+
+/** A token is the query's hash, the list ID, and the last row's torrent number, shard and sort key. */
+function parsePageToken(token: string, query: ListQuery): Pick<PartRequest, 'listId' | 'after'> {
+  const queryHash = queryHashOf(query)
+  if (token === '') return { listId: queryHash + randomBytes(6).toString('hex'), after: null }
+  const text = Buffer.from(token, 'base64url').toString()
+  const [, hash, listId, torrentNumber, shard, key] =
+    /^(\S{8}) (\1[\da-f]{12}) (\d{1,10}) (\d{1,3}) (.*)$/s.exec(text) ?? []
+  if (hash !== queryHash) throw invalidPageTokenError()
+  return {
+    listId: listId!,
+    after: [query.order === 'name' ? key! : Number(key), Number(shard), Number(torrentNumber)],
+  }
+}

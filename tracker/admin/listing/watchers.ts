@@ -1,0 +1,222 @@
+// Handler for WatchSwarms. It limits the number of streams, paces their messages, and shares one table scan
+// between all watchers. Scanning is limited to a small fraction of the time, regardless of the table's size.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { Code, ConnectError } from '@connectrpc/connect'
+import { FairSlots, type SlotOwner } from '@skep/cli/limits/fair-slots.ts'
+import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
+import type {
+  ListedSwarmSchema,
+  SwarmPeerSchema,
+  WatchSwarmsRequest,
+  WatchSwarmsResponseSchema,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { servedSlotsOf } from '../../shard/forward/fan-out.ts'
+import type { SwarmPeer } from '../../swarm/queries/peers-row.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import { SwarmChangeScanner } from './changes.ts'
+import { SwarmFilter } from './filter.ts'
+import { listedSwarmOf } from './list.ts'
+import { AllSwarmsWatch, SelectedSwarmsWatch, type Watch, type WatchUpdate } from './watch.ts'
+
+const MAX_STREAMS = 64
+/** Time after which the server ends a WatchSwarms stream. The client then opens a new one. */
+const STREAM_LIFETIME_MS = 3_600_000
+/** Interval between the messages of a WatchSwarms stream if the request sets none. */
+const DEFAULT_UPDATE_INTERVAL_MS = 1000
+const MIN_UPDATE_INTERVAL_MS = 100
+/** An empty keepalive message is sent after this long without one, to detect dead connections. */
+const KEEPALIVE_MESSAGE_INTERVAL_MS = 15_000
+/** The pause after a scan of the swarm table is at least this many times the scan's duration. */
+const MIN_PAUSE_PER_SCAN_DURATION = 20
+
+type ListedSwarmMessage = MessageInitShape<typeof ListedSwarmSchema>
+type WatchResponseMessage = MessageInitShape<typeof WatchSwarmsResponseSchema>
+
+/** Streams the updates of all shards until `endMs` or until `signal` aborts. */
+export type ShardedWatcher = (
+  request: WatchSwarmsRequest,
+  endMs: number,
+  signal: AbortSignal,
+) => AsyncGenerator<WatchResponseMessage>
+
+export const periodMsOf = ({ periodMs }: WatchSwarmsRequest): number =>
+  Math.max(MIN_UPDATE_INTERVAL_MS, periodMs || DEFAULT_UPDATE_INTERVAL_MS)
+
+const streamLimitError = (): ConnectError =>
+  new ConnectError(
+    `too many watch streams: all ${MAX_STREAMS} are in use and this client has used up its share; close some of them`,
+    Code.ResourceExhausted,
+  )
+
+export class SwarmWatchStreams {
+  private readonly store: Store
+  private readonly routes: ShardRoutes
+  private readonly streamSlots = new FairSlots<AbortController>(MAX_STREAMS, (stream) =>
+    stream.abort(streamLimitError()),
+  )
+  /** The table scanner shared by the streams that watch all swarms. Null while there are none. */
+  private changeScanner: SwarmChangeScanner | null = null
+  private allSwarmsWatchCount = 0
+  private nextScanAtMs = 0
+  private readonly shutdownAbort = new AbortController()
+
+  constructor(store: Store) {
+    this.store = store
+    this.routes = new ShardRoutes(store)
+  }
+
+  /**
+   * Streams updates until `signal` aborts or the stream's lifetime ends. Throws `ConnectError` if the
+   * client exceeds its share of the streams.
+   */
+  async *watch(
+    request: WatchSwarmsRequest,
+    client: SlotOwner,
+    signal: AbortSignal,
+    watchAllShards?: ShardedWatcher,
+  ): AsyncGenerator<WatchResponseMessage> {
+    const eviction = new AbortController()
+    if (!this.streamSlots.tryAcquire(eviction, client)) throw streamLimitError()
+    const endMs = monotonicMs() + STREAM_LIFETIME_MS
+    try {
+      const either = AbortSignal.any([signal, eviction.signal, this.shutdownAbort.signal])
+      if (!this.routes.isSharded) yield* this.watchThisShard(request, either)
+      if (this.routes.isSharded && watchAllShards !== undefined) yield* watchAllShards(request, endMs, either)
+      // If the call's deadline has passed, end with that error, even if the client has not noticed it yet.
+      signal.throwIfAborted()
+      eviction.signal.throwIfAborted()
+    } finally {
+      this.streamSlots.release(eviction)
+    }
+  }
+
+  /** Streams the updates of the swarms that this shard serves. Ends early if its slots change. */
+  async *watchThisShard(
+    request: WatchSwarmsRequest,
+    signal: AbortSignal,
+  ): AsyncGenerator<WatchResponseMessage> {
+    const { routes } = this
+    const slots = servedSlotsOf(routes).join()
+    const hasSameSlots = (): boolean => !routes.isSharded || servedSlotsOf(routes).join() === slots
+    const all = request.infoHashes.length === 0
+    this.allSwarmsWatchCount += all ? 1 : 0
+    try {
+      yield* this.streamUpdates(this.createWatch(request), periodMsOf(request), signal, hasSameSlots)
+    } finally {
+      this.allSwarmsWatchCount -= all ? 1 : 0
+      if (this.allSwarmsWatchCount === 0) this.changeScanner = null
+    }
+  }
+
+  /** Ends all current and future streams gracefully. */
+  endAllStreams(): void {
+    this.shutdownAbort.abort()
+  }
+
+  private createWatch(request: WatchSwarmsRequest): Watch<ListedSwarmMessage> {
+    const { infoHashes, filter, peersFrom: firstPeerIndex, maxPeers } = request
+    const peers = request.peers ? { firstPeerIndex, maxPeers } : null
+    const { store, routes } = this
+    const isServed = (hash: Uint8Array): boolean =>
+      routes.servesInfoHash(new Int32Array(Uint8Array.from(hash).buffer), 0)
+    const convertRow = (row: Parameters<typeof listedSwarmOf>[0]): ListedSwarmMessage =>
+      listedSwarmOf(row, store)
+    if (infoHashes.length > 0)
+      return new SelectedSwarmsWatch(
+        store,
+        infoHashes.filter(isServed) as Uint8Array<ArrayBuffer>[],
+        peers,
+        convertRow,
+      )
+    if (this.changeScanner === null) {
+      this.changeScanner = new SwarmChangeScanner(store)
+      this.nextScanAtMs = 0
+      this.scanTableIfDue()
+    }
+    return new AllSwarmsWatch(store, this.changeScanner, new SwarmFilter(filter, routes), convertRow)
+  }
+
+  /** Scans the table, unless the pause after the previous scan is still running. */
+  private scanTableIfDue(): void {
+    const before = monotonicMs()
+    if (this.changeScanner === null || before < this.nextScanAtMs) return
+    this.changeScanner.scan()
+    const after = monotonicMs()
+    this.nextScanAtMs =
+      after + Math.max(MIN_UPDATE_INTERVAL_MS / 2, (after - before) * MIN_PAUSE_PER_SCAN_DURATION)
+  }
+
+  private async *streamUpdates(
+    watch: Watch<ListedSwarmMessage>,
+    periodMs: number,
+    signal: AbortSignal,
+    isStillValid: () => boolean,
+  ): AsyncGenerator<WatchResponseMessage> {
+    const endMs = monotonicMs() + STREAM_LIFETIME_MS
+    let lastSentMs = monotonicMs()
+    for (let dueMs = lastSentMs; dueMs < endMs; ) {
+      this.scanTableIfDue()
+      const update = watch.nextUpdate()
+      if (!isStillValid()) return
+      const now = monotonicMs()
+      if (update !== null || now - lastSentMs >= KEEPALIVE_MESSAGE_INTERVAL_MS) {
+        lastSentMs = now
+        // `yield` returns once the message is consumed, so a slow client gets fewer messages with the latest
+        // state.
+        yield update === null ? {} : toWatchResponse(update)
+      }
+      if (update?.more === true) continue
+      dueMs = Math.max(monotonicMs(), dueMs + periodMs)
+      if (!(await sleepUnlessAborted(dueMs - monotonicMs(), signal))) return
+    }
+  }
+}
+
+/** Sleeps for `ms`. Resolves with false if it was aborted. */
+export const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =>
+  sleep(Math.max(0, ms), true, { signal }).catch(() => false)
+
+const toWatchResponse = ({
+  reset,
+  more,
+  swarms,
+  removedInfoHashes,
+  peers,
+}: WatchUpdate<ListedSwarmMessage>): WatchResponseMessage => ({
+  reset,
+  more,
+  swarms: [...swarms],
+  gone: [...removedInfoHashes],
+  peers: peers.map(({ infoHash, peers: all, more: moreCount }) => ({
+    infoHash,
+    peers: all.map(toSwarmPeerMessage),
+    moreCount,
+  })),
+})
+
+function toSwarmPeerMessage({
+  kind,
+  endpointOrPeerId,
+  seeder,
+  peerIdKeyAndTotals,
+}: SwarmPeer): MessageInitShape<typeof SwarmPeerSchema> {
+  const end = endpointOrPeerId.length - 2
+  const address = kind === 'v6' ? formatIPv6(endpointOrPeerId, 0) : formatIPv4(endpointOrPeerId, 0)
+  const where =
+    kind === 'web'
+      ? { peerId: endpointOrPeerId, seeder }
+      : { address, port: (endpointOrPeerId[end]! << 8) | endpointOrPeerId[end + 1]!, seeder }
+  if (peerIdKeyAndTotals === null) return where
+  const view = new DataView(peerIdKeyAndTotals.buffer, peerIdKeyAndTotals.byteOffset)
+  return {
+    ...where,
+    peerId: new Uint8Array(peerIdKeyAndTotals.buffer.slice(0, 20)),
+    downloadedBytes: view.getBigUint64(24),
+    leftBytes: view.getBigUint64(32),
+    uploadedBytes: view.getBigUint64(40),
+  }
+}

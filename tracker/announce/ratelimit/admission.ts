@@ -1,0 +1,123 @@
+// Decides for every front end whether an announce that changes a swarm is committed, shed or rejected. It
+// combines the rate limit with each sender's share of the table and of the transfer feed. The sender is the
+// passkey if the announce has one, and otherwise the address. Nothing is allocated per announce, and the
+// caller supplies the time.
+
+import { SessionLedger } from '../../swarm/accounting/ledger.ts'
+import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
+import { Announcer } from '../../swarm/queries/announce.ts'
+import * as change from '../../swarm/table/change.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { DecayingCounters } from './decaying-counters.ts'
+import { RateLimiter } from './rate-limiter.ts'
+
+const {
+  CHANGE_INFO_HASH_OFFSET,
+  CHANGE_KIND_MASK,
+  CHANGE_PASSKEY_OFFSET,
+  COMPLETED_EVENT_FLAG,
+  HAS_PASSKEY_FLAG,
+  KIND_REMOVE_PEER,
+} = change
+
+/** Admission result: queue the change for the Raft log, and respond after its commit. */
+export const COMMIT_CHANGE = 0
+/**
+ * Admission result: respond with peers and at most SHED_REANNOUNCE_SECONDS as the interval, but store
+ * nothing. The client's next announce repeats the change.
+ */
+export const SHED_CHANGE = 1
+/**
+ * Admission result: do not acknowledge the announce, because no later announce would repeat its change. It is
+ * a leave, a completion or an announce with a passkey.
+ */
+export const REJECT_CHANGE = 2
+
+/** Maximum announce interval, in seconds, for a client whose join was shed. */
+export const SHED_REANNOUNCE_SECONDS = 300
+
+/** Approximate time until a peer that stops announcing expires, in milliseconds. */
+const PEER_LIFETIME_MS = 3_600_000
+const JOIN_COUNTER_SLOTS = 1 << 15
+/** Fraction of a front end's queue of uncommitted changes that bursts may fill. The rest is for others. */
+const MAX_QUEUE_SHARE_FOR_BURSTS = 3 / 4
+const NO_PEER_BUFFER = new Uint16Array(0)
+
+export type AdmissionOptions = {
+  readonly store: Store
+  /** Changes per second above which the busiest senders are limited. 0 disables all limits. */
+  readonly changesPerSecond: number
+  /** Capacity of the front end's queue of uncommitted changes. */
+  readonly maxPendingChanges: number
+  readonly seed: number
+}
+
+/** Returns a front end's admission control, or null if rate limiting is disabled. */
+export const createChangeAdmission = (options: AdmissionOptions): ChangeAdmission | null =>
+  options.changesPerSecond === 0 ? null : new ChangeAdmission(options)
+
+export class ChangeAdmission {
+  readonly rateLimiter: RateLimiter
+  private readonly store: Store
+  private readonly announcer: Announcer
+  private readonly ledger: SessionLedger
+  /** Recent joins per sender. They are an upper bound on its stored peers. */
+  private readonly joinsBySender: DecayingCounters
+  /** Maximum number of joins per sender within a peer lifetime. Infinity while the table has enough space. */
+  maxJoinsPerSender = Number.POSITIVE_INFINITY
+
+  constructor({ store, changesPerSecond, maxPendingChanges, seed }: AdmissionOptions) {
+    this.store = store
+    this.announcer = new Announcer(store, seed)
+    this.ledger = new SessionLedger(store)
+    this.rateLimiter = new RateLimiter(changesPerSecond, seed, maxPendingChanges * MAX_QUEUE_SHARE_FOR_BURSTS)
+    this.joinsBySender = new DecayingCounters(JOIN_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
+  }
+
+  /** Updates the limit on peers per sender, which depends on how full the table is. Call periodically. */
+  reloadPeerLimit(): void {
+    this.maxJoinsPerSender = maxPeersPerAddress(this.store)
+  }
+
+  /** Sets the time and the number of uncommitted changes. Call before each batch of announces. */
+  beginBatch(nowMs: number, pendingChanges: number): void {
+    this.joinsBySender.setTime(nowMs)
+    this.rateLimiter.recalculateLimitIfDue(nowMs, pendingChanges)
+  }
+
+  /**
+   * Returns COMMIT_CHANGE, SHED_CHANGE or REJECT_CHANGE for the change record at words[at..]. The client's
+   * address is given as words in network order; IPv4 uses only the first.
+   */
+  decide(words: Int32Array, at: number, address0: number, address1: number, isIpv6: boolean): number {
+    const { rateLimiter } = this
+    const word0 = words[at]!
+    const hasPasskey = (word0 & HAS_PASSKEY_FLAG) !== 0
+    if (hasPasskey && this.ledger.hasUsedFeedShare(words[at + CHANGE_PASSKEY_OFFSET]!)) return REJECT_CHANGE
+    const isLeave = (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
+    // A leave or completion is not looked up in the table: the peer's join may not have been applied here.
+    const mustCommit = hasPasskey || isLeave || (word0 & COMPLETED_EVENT_FLAG) !== 0
+    const notAdmitted = mustCommit ? REJECT_CHANGE : SHED_CHANGE
+    const torrent = words[at + CHANGE_INFO_HASH_OFFSET + 1]!
+    const senderKey = hasPasskey
+      ? rateLimiter.passkeyKeyOf(words[at + CHANGE_PASSKEY_OFFSET]!)
+      : rateLimiter.addressKeyOf(address0, address1, isIpv6)
+    const isAdmitted = hasPasskey
+      ? rateLimiter.admitPasskey(senderKey)
+      : rateLimiter.admitAddress(address0, address1, isIpv6, torrent, mustCommit)
+    if (!isAdmitted) return notAdmitted
+    if (isLeave) return COMMIT_CHANGE
+    return this.admitWithinPeerLimit(words, at, senderKey) ? COMMIT_CHANGE : notAdmitted
+  }
+
+  /** Counts a possible join. Returns false if it would add a peer beyond its sender's limit. */
+  private admitWithinPeerLimit(words: Int32Array, at: number, senderKey: number): boolean {
+    const { announcer, joinsBySender } = this
+    // The count includes peers that have left and repeated announces, so consult the table.
+    if (joinsBySender.countOf(senderKey) >= this.maxJoinsPerSender)
+      return !announcer.buildResponse(words, at, 0, 0, NO_PEER_BUFFER, 0) || announcer.isClientInSwarm
+    // Only admitted joins count. Other clients retry, so counting them would lock the sender out forever.
+    joinsBySender.addToCount(senderKey, 1)
+    return true
+  }
+}

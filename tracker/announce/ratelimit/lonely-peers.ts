@@ -1,0 +1,102 @@
+// Short announce intervals for lonely peers: a leecher whose swarm has no seeder, or a peer that is alone. If
+// such a peer is behind a router, a newcomer cannot dial it, so it must learn of the newcomer from the
+// tracker.
+//
+// Each short interval causes one early announce. The replica therefore bounds the extra load by granting a
+// limited number of them per second. The state is local to a front end and is not replicated. Nothing here
+// allocates. See docs/decisions/0039-lonely-peers.md.
+
+import * as change from '../../swarm/table/change.ts'
+
+const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, HAS_PASSKEY_FLAG, IPV6_FLAG, STARTED_EVENT_FLAG } =
+  change
+
+/** The share of a replica's target response rate that early announces of lonely peers may use. */
+export const SHORT_INTERVAL_LOAD_FRACTION = 0.05
+const FIRST_INTERVAL_SECONDS = 15
+/** With jitter and the time to connect, two peers still meet within two minutes. */
+const STEADY_INTERVAL_SECONDS = 100
+/** After a peer has waited this long, its interval doubles every hour. */
+const BACK_OFF_AFTER_SECONDS = 4 * 3600
+const MAX_DOUBLINGS = 10
+/**
+ * One IPv4 address or IPv6 /64 gets this many short intervals per second, enough for 1,000 lonely torrents.
+ */
+const GRANTS_PER_ADDRESS_PER_SECOND = 10
+const GRANT_BURST_PER_ADDRESS = 1000
+
+const ADDRESS_SLOTS_LOG2 = 12
+const WAITING_PEER_SLOTS_LOG2 = 15
+/** A waiting peer's slot holds its hash, the second in which it began to wait, and the slot's expiry. */
+const WORDS_PER_WAITING_PEER = 3
+
+/** Returns the interval for a peer that has been lonely for `waitedSeconds`. */
+function intervalAfterWaiting(waitedSeconds: number): number {
+  if (waitedSeconds < BACK_OFF_AFTER_SECONDS)
+    return Math.max(FIRST_INTERVAL_SECONDS, Math.min(waitedSeconds, STEADY_INTERVAL_SECONDS))
+  const hours = ((waitedSeconds - BACK_OFF_AFTER_SECONDS) / 3600) | 0
+  return STEADY_INTERVAL_SECONDS << Math.min(1 + hours, MAX_DOUBLINGS)
+}
+
+function mixHash(hash: number, word: number): number {
+  const mixed = Math.imul(hash ^ word, 0x9e3779b1)
+  return Math.imul(mixed ^ (mixed >>> 15), 0x85ebca6b)
+}
+
+/** The replica's budget of short intervals, which all front ends share (tracker/threads/state.ts). */
+export type ShortIntervalBudget = {
+  readonly hasShortIntervalBudget: boolean
+  readonly budgetClockSeconds: number
+  spendShortInterval(): void
+}
+
+export class LonelyPeerIntervals {
+  private readonly budget: ShortIntervalBudget
+  private readonly hashSeed: number
+  /**
+   * For each address hash, the time at which its allowance is full again, in units of one grant (the generic
+   * cell rate algorithm).
+   */
+  private readonly allowanceFullAt = new Int32Array(1 << ADDRESS_SLOTS_LOG2)
+  /** A direct-mapped cache. A peer that was evicted gets the steady interval and begins to wait again. */
+  private readonly waitingPeers = new Int32Array(WORDS_PER_WAITING_PEER << WAITING_PEER_SLOTS_LOG2)
+
+  constructor(budget: ShortIntervalBudget, seed: number) {
+    this.budget = budget
+    this.hashSeed = seed | 0
+  }
+
+  /**
+   * Returns the announce interval in seconds, before jitter, for the lonely peer whose change record is at
+   * `words[at]`. It is `normalSeconds` if the announce has a passkey or the budget is used up.
+   */
+  intervalFor(words: Int32Array, at: number, normalSeconds: number): number {
+    const { budget, allowanceFullAt } = this
+    const word0 = words[at]!
+    if ((word0 & HAS_PASSKEY_FLAG) !== 0 || !budget.hasShortIntervalBudget) return normalSeconds
+    let addressHash = mixHash(this.hashSeed, words[at + CHANGE_ADDRESS_OFFSET]!)
+    if ((word0 & IPV6_FLAG) !== 0) addressHash = mixHash(addressHash, words[at + CHANGE_ADDRESS_OFFSET + 1]!)
+    const addressSlot = addressHash >>> (32 - ADDRESS_SLOTS_LOG2)
+    const nowSeconds = budget.budgetClockSeconds
+    const nowInGrants = nowSeconds * GRANTS_PER_ADDRESS_PER_SECOND
+    const usedGrants = Math.max(0, allowanceFullAt[addressSlot]! - nowInGrants)
+    if (usedGrants >= GRANT_BURST_PER_ADDRESS) return normalSeconds
+
+    let peerHash = mixHash(addressHash, word0 >>> 16)
+    for (let i = 0; i < 5; i++) peerHash = mixHash(peerHash, words[at + CHANGE_INFO_HASH_OFFSET + i]!)
+    const { waitingPeers } = this
+    const slot = (peerHash >>> (32 - WAITING_PEER_SLOTS_LOG2)) * WORDS_PER_WAITING_PEER
+    if ((word0 & STARTED_EVENT_FLAG) !== 0) waitingPeers[slot + 1] = nowSeconds
+    else if (waitingPeers[slot] !== peerHash || waitingPeers[slot + 2]! < nowSeconds)
+      waitingPeers[slot + 1] = nowSeconds - STEADY_INTERVAL_SECONDS
+    const seconds = Math.min(normalSeconds, intervalAfterWaiting(nowSeconds - waitingPeers[slot + 1]!))
+    waitingPeers[slot] = peerHash
+    // A peer that returns much later than this was not lonely in between, and got a normal interval.
+    waitingPeers[slot + 2] = nowSeconds + seconds + (normalSeconds >> 1)
+    if (seconds < normalSeconds) {
+      allowanceFullAt[addressSlot] = nowInGrants + usedGrants + 1
+      budget.spendShortInterval()
+    }
+    return seconds
+  }
+}

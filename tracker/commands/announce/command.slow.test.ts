@@ -1,0 +1,84 @@
+// Tests `skep announce` against working, silent and misbehaving trackers.
+
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { type Misbehavior, openTracker } from '@skep/load/generator/reference-tracker.case.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
+import { type Stats, startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
+import { announceTo } from './command.ts'
+
+test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its peers', async (t) => {
+  const [udpPort, httpPort] = (await freePorts(2)) as [number, number]
+  const folder = mkdtempSync(join(tmpdir(), 'skep-announce-'))
+  const tracker = startTracker({
+    dataDir: join(folder, 'data'),
+    log: join(folder, 'log'),
+    udpPort,
+    httpPort,
+    hosts: ['127.0.0.1', '::1'],
+    extraFlags: ['--memory', '16MiB', '--udp-workers', '1'],
+  })
+  t.after(async () => {
+    await tracker.program.stop()
+    rmSync(folder, { recursive: true, force: true })
+  })
+  await waitForTrackerReady(tracker)
+  const urls = ['127.0.0.1', '[::1]'].flatMap((host) => [
+    `udp://${host}:${udpPort}`,
+    `http://${host}:${httpPort}/announce`,
+  ])
+  const outcome = await announceTo(urls, LONG_TIMEOUT_MS)
+  assert.equal(outcome.kind, 'responded', JSON.stringify(outcome))
+  assert.deepEqual(
+    outcome.results.map(({ url, leechers }) => ({ url, leechers })),
+    urls.map((url) => ({ url, leechers: 2 })),
+  )
+  const stats = (await (await fetch(`http://127.0.0.1:${httpPort}/stats`)).json()) as Stats
+  assert.equal(stats.peers, 0)
+
+  const elsewhere = await announceTo([`http://127.0.0.1:${httpPort}/no-such-page`], 300)
+  assert.equal(elsewhere.kind, 'failed')
+})
+
+/** A timeout that a responding tracker never reaches, even on a slow machine. */
+const LONG_TIMEOUT_MS = 30_000
+for (const [lie, timeoutMs, reason] of [
+  ['silence', 300, /no response/],
+  ['error', LONG_TIMEOUT_MS, /rejected/],
+] as const satisfies readonly (readonly [Misbehavior, number, RegExp])[])
+  test(`fails with a reason when the tracker's behavior is ${lie}`, async () => {
+    const tracker = await openTracker(lie, '127.0.0.1')
+    const outcome = await announceTo([`udp://127.0.0.1:${tracker.port}`], timeoutMs)
+    await tracker.close()
+    assert.equal(outcome.kind, 'failed')
+    assert.match(outcome.kind === 'failed' ? outcome.reason : '', reason)
+  })
+
+test('fails when a tracker does not return the peer announced at another URL', async () => {
+  const [one, other] = [await openTracker('none', '127.0.0.1'), await openTracker('none', '127.0.0.1')]
+  const urls = [one, other].map(({ port }) => `udp://127.0.0.1:${port}`)
+  const outcome = await announceTo(urls, LONG_TIMEOUT_MS, 3)
+  await one.close()
+  await other.close()
+  assert.match(outcome.kind === 'failed' ? outcome.reason : '', /does not return the peer/)
+})
+
+test("reports each URL's result as it arrives, and fails immediately on a closed port", async () => {
+  const tracker = await openTracker('none', '127.0.0.1')
+  const [closedUdp, closedHttp] = (await freePorts(2)) as [number, number]
+  const dead = [`udp://127.0.0.1:${closedUdp}`, `http://127.0.0.1:${closedHttp}/announce`]
+  const lines: string[] = []
+  const outcome = await announceTo([...dead, `udp://127.0.0.1:${tracker.port}`], LONG_TIMEOUT_MS, 3, (line) =>
+    lines.push(line),
+  )
+  await tracker.close()
+  assert.deepEqual([outcome.kind, outcome.results.length], ['failed', 1])
+  assert.deepEqual(
+    lines.map((line) => /^\S+ (fails: the port is closed|responds in)/.exec(line)?.[1]),
+    ['fails: the port is closed', 'fails: the port is closed', 'responds in'],
+    lines.join('\n'),
+  )
+})

@@ -1,0 +1,59 @@
+// Parses the CSV file of `skep ctl passkeys import` (RFC 4180). Each row is `name,passkey`. It accepts a
+// header row, quoted fields, spaces around fields, blank lines, a byte order mark and CRLF line endings.
+
+import type { ImportRow } from '../../admin/control/passkey-import.ts'
+import { validateImportRow } from '../../swarm/credentials/credential-entry.ts'
+
+/** A row that cannot be imported. `problem` never contains the passkey. */
+export type BadRow = { readonly line: number; readonly problem: string }
+
+/**
+ * Matches one field and the comma or line end after it. Group 1 is a quoted value, and group 2 a plain one.
+ */
+const FIELD = /(?:[ \t]*"((?:[^"]|"")*)"[ \t]*|([^",]*))(,|$)/y
+/** The titles of the passkey column in common site databases. A header must not be imported as a passkey. */
+const PASSKEY_COLUMN_TITLE = /^(user|torrent|announce)?[_-]?(pass|key|pass[_-]?key)$/i
+const REPLACEMENT_CHARACTER = '\ufffd'
+/** Maximum length of a line. It is several times that of the longest valid row. */
+const MAX_LINE_CHARS = 1000
+
+/** Yields each row of the file, or the reason why it is bad. Lines are numbered from 1. */
+export function* parsePasskeyCsv(text: string): Generator<ImportRow | BadRow> {
+  let isFirstRow = true
+  for (let at = 0, line = 1; at < text.length; line++) {
+    const newline = text.indexOf('\n', at)
+    const end = newline < 0 ? text.length : newline
+    // `trim` also removes a carriage return and the byte order mark.
+    const content = text.slice(at, end).trim()
+    at = end + 1
+    if (content === '') continue
+    const fields = splitFields(content)
+    const isHeader = isFirstRow && typeof fields !== 'string' && PASSKEY_COLUMN_TITLE.test(fields[1])
+    isFirstRow = false
+    if (typeof fields === 'string') yield { line, problem: fields }
+    else if (!isHeader) yield validatedRow(line, fields[0].normalize(), fields[1])
+  }
+}
+
+function validatedRow(line: number, name: string, passkey: string): ImportRow | BadRow {
+  const problem = name.includes(REPLACEMENT_CHARACTER)
+    ? 'the name is not valid UTF-8'
+    : validateImportRow(name, passkey)
+  return problem === null ? { line, name, passkey } : { line, problem }
+}
+
+/** Returns the two fields of a line, or an error message. */
+function splitFields(line: string): readonly [string, string] | string {
+  if (line.length > MAX_LINE_CHARS) return `the line has more than ${MAX_LINE_CHARS} characters`
+  const fields: string[] = []
+  FIELD.lastIndex = 0
+  for (let separator = ','; separator === ','; ) {
+    const match = FIELD.exec(line)
+    if (match === null) return 'a quotation mark is misplaced or not closed'
+    fields.push(match[1]?.replaceAll('""', '"') ?? match[2]!.trim())
+    separator = match[3]!
+  }
+  return fields.length === 2
+    ? [fields[0]!, fields[1]!]
+    : `expected 2 comma-separated fields (name,passkey), but found ${fields.length}`
+}

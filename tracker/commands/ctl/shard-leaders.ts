@@ -1,0 +1,66 @@
+// Finds the leaders of all shards, for the commands that read or replace all swarms.
+
+import { Code, ConnectError } from '@connectrpc/connect'
+import { ShardPhase, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { ClusterClient } from '../../admin/client/client.ts'
+import type { CtlContext } from './subcommand.ts'
+
+export type ShardLeader = { readonly id: number; readonly client: ClusterClient }
+
+export type ShardLeaders = {
+  /** The leader of each shard that has data, shard 0 first. */
+  readonly leaders: readonly ShardLeader[]
+  /** Rejects if a slot has moved since the leaders were found. `advice` ends the error message. */
+  assertNoSlotMoved(advice: string): Promise<void>
+}
+
+/** True if a replica's table is not the whole deployment. */
+export const hasOtherShards = ({ shard }: StatusResponse): boolean =>
+  shard !== undefined && (shard.id !== 0 || shard.shardCount > 1)
+
+const unavailable = (message: string): ConnectError => new ConnectError(message, Code.Unavailable)
+
+/** Rejects with the code Unavailable if slots are moving or a shard has no reachable leader. */
+export async function findShardLeaders({ client, clientAt }: CtlContext): Promise<ShardLeaders> {
+  const listSettledShards = async (advice: string) => {
+    const list = await client.listShards({})
+    const isRemoving = list.shards.some(({ phase }) =>
+      [ShardPhase.DRAINING, ShardPhase.RETIRING].includes(phase),
+    )
+    if (isRemoving || list.pendingSlots > 0 || list.migrations.length > 0)
+      throw unavailable(`slots are moving between shards; ${advice}`)
+    return list
+  }
+  const before = await listSettledShards('try again afterwards, or run skep ctl shards cancel')
+  // A standby shard has no slots, but may have passkey totals from a canceled migration.
+  const withData = before.shards.filter(
+    ({ phase, leader }) => phase === ShardPhase.ACTIVE || (phase === ShardPhase.STANDBY && leader !== ''),
+  )
+  const leaders = withData.map(({ id, replicas }) => {
+    const leader = replicas.find(({ isLeader }) => isLeader)
+    if (leader === undefined)
+      throw unavailable(`shard ${id} has no reachable leader; try again when it has one`)
+    if (leader.controlAddress === '')
+      throw unavailable(
+        `${leader.name}, the leader of shard ${id}, advertises no control API; set its --control-host`,
+      )
+    return { id, client: clientAt(leader.controlAddress) }
+  })
+  return {
+    leaders,
+    async assertNoSlotMoved(advice) {
+      const after = await listSettledShards(advice)
+      if (`${after.slotOwners}` !== `${before.slotOwners}`)
+        throw unavailable(`slots moved between shards meanwhile; ${advice}`)
+    },
+  }
+}
+
+/** Runs a call at one shard, and names the shard in its error. `note` ends the error message. */
+export const atShard = <T>(id: number, call: Promise<T>, note = ''): Promise<T> =>
+  call.catch((error: unknown) => {
+    if (!(error instanceof ConnectError)) throw error
+    // A network error is reworded, because `skep ctl` would attribute it to the replica that it was given.
+    const reason = error.cause === undefined ? error.rawMessage : 'the connection to its leader failed'
+    throw new ConnectError(`shard ${id}: ${reason}${note}`, error.code)
+  })

@@ -1,0 +1,95 @@
+// Shared infrastructure for `skep ctl` subcommands: how they are declared, the context they run with, and how
+// errors become messages with a cause and a fix. The files in the parent folder define the subcommands.
+
+import { Code, ConnectError } from '@connectrpc/connect'
+import { type Command, ExitError, UsageError } from '@skep/cli/command.ts'
+import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { formatEndpoint } from '@skep/cli/options/values.ts'
+import { createInvocation, type Invocation, PROCESS_IO, type Subcommand } from '@skep/cli/subcommand.ts'
+import { type ClusterClient, clusterClient } from '../../admin/client/client.ts'
+import { parseFallbackUrls } from '../../admin/client/failover.ts'
+import { httpsOptionsForCa } from '../../admin/client/tls-options.ts'
+import { otherReplicaUrls } from '../../config/known-replicas.ts'
+import { resolveTrackerConfig } from '../../config/table.ts'
+import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
+import { connectionFailure, credentialsOf } from './connection.ts'
+
+/** The configuration keys that every subcommand needs to contact a running replica. */
+export const CONNECTION_CONFIG_KEYS = ['controlHost', 'controlPort', 'dataDir', 'networkKeyFile'] as const
+
+/** What a `skep ctl` subcommand receives: the control API client, its options and the output functions. */
+export type CtlContext = Invocation & {
+  readonly client: ClusterClient
+  /** Returns a client for the control API at another `host:port`, with the same credentials. */
+  readonly clientAt: (address: string) => ClusterClient
+  readonly config: TrackerConfig
+}
+
+/** Declaration of a `skep ctl` subcommand. */
+export type CtlSubcommand = Subcommand<CtlContext> & {
+  /** Tracker options that the subcommand reads. Defaults to `CONNECTION_CONFIG_KEYS`. */
+  readonly configKeys?: readonly ConfigKey[]
+  /** Returns true if the subcommand can run without a network key. */
+  readonly runsWithoutNetworkKey?: (args: readonly string[]) => boolean
+  /** Returns true if the subcommand acts on the selected replica, so that no other one may be tried. */
+  readonly targetsOneReplica?: (args: readonly string[]) => boolean
+}
+
+/** Runs a subcommand. Prints connection and API errors with a suggested fix, and returns the exit code. */
+export async function runSubcommand(
+  subcommand: CtlSubcommand,
+  command: Command,
+  args: string[],
+  io = PROCESS_IO,
+) {
+  const { config } = resolveTrackerConfig(command, io.environment)
+  const options = command.opts()
+  const secure = httpsOptionsForCa(options.ca)
+  let url = `http${secure === null ? '' : 's'}://${formatEndpoint({ host: config.controlHost, port: config.controlPort })}`
+  const otherUrls =
+    options.fallback === undefined
+      ? otherReplicaUrls(config.dataDir, 'control', url)
+      : parseFallbackUrls(options.fallback, url)
+  const credentials = credentialsOf(config, options.tokenFile, io.environment)
+  const invocation = createInvocation(options, io)
+  try {
+    const tokens = await credentials.loadTokens().catch((error: unknown) => {
+      if (credentials.isDerived && subcommand.runsWithoutNetworkKey?.(args)) return []
+      throw error
+    })
+    const client = clusterClient(url, tokens, secure, {
+      otherUrls: subcommand.targetsOneReplica?.(args) ? [] : otherUrls,
+      onFailover: (other) => {
+        invocation.printToStderr(`${url} does not respond; using the replica at ${other}`)
+        url = other
+      },
+    })
+    const clientAt = (address: string) =>
+      clusterClient(`${new URL(url).protocol}//${address}`, tokens, secure)
+    return await subcommand.run({ ...invocation, client, clientAt, config }, ...args)
+  } catch (error) {
+    const failure =
+      error instanceof ConnectError ? explainCallError(error, url, credentials.rejectionAdvice) : error
+    if (!(failure instanceof ExitError) || failure instanceof UsageError) throw failure
+    invocation.printToStderr(failure.message)
+    return failure.exitCode
+  }
+}
+
+function explainCallError(error: ConnectError, url: string, rejectionAdvice: string): ExitError {
+  const { code, rawMessage } = error
+  // Node.js reports a broken response as ECONNRESET, although the connection had succeeded.
+  if (rawMessage === 'aborted')
+    return new ExitError(
+      `${url} closed the connection: the replica stopped, or the token is no longer valid`,
+      UNAVAILABLE,
+    )
+  const failure = connectionFailure(error, url, '--control-host and --control-port')
+  if (failure !== null) return failure
+  if (code === Code.Unauthenticated) return new ExitError(`${url} ${rejectionAdvice}`)
+  const where = rawMessage.endsWith('its own control API') ? ' (--control-host, --control-port)' : ''
+  return new ExitError(
+    `${rawMessage}${where}`,
+    code === Code.DeadlineExceeded || code === Code.Unavailable ? TEMPORARY : FAILURE,
+  )
+}

@@ -1,0 +1,45 @@
+// Reads .torrent files and registers hybrid torrents, for `skep publish` and `skep ctl hybrids`.
+
+import { createHash } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { ExitError } from '@skep/cli/command.ts'
+import { describeFileError } from '@skep/cli/errors.ts'
+import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import { type Metainfo, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import type { ClusterClient } from '../../admin/client/client.ts'
+import { MAX_HYBRID_PAIRS_PER_CHANGE } from '../../admin/control/accounting.ts'
+
+const REGISTER_TIMEOUT_MS = 30_000
+
+/** The two 20-byte info-hashes of a hybrid torrent (BEP 52). */
+export type HybridPair = { readonly infoHashV1: Uint8Array; readonly infoHashV2: Uint8Array }
+
+/** Reads and parses a .torrent file. Rejects with `ExitError`. */
+export async function readTorrentFile(path: string): Promise<Metainfo> {
+  // Read the file as a stream so that pipes work. At most one byte beyond the size limit is read.
+  const chunks = await Array.fromAsync(createReadStream(path, { end: METAINFO_LIMITS.bytes })).catch(
+    (error: unknown) => {
+      throw new ExitError(describeFileError(error))
+    },
+  )
+  const read = readMetainfo(Buffer.concat(chunks), (name, content) =>
+    createHash(name).update(content).digest(),
+  )
+  if (!read.ok) throw new ExitError(`invalid .torrent file: ${read.reason}`)
+  return read.metainfo
+}
+
+/** Registers or removes pairs in batches. Returns the number of pairs that the cluster has afterwards. */
+export async function changeHybridPairs(
+  client: ClusterClient,
+  pairs: readonly HybridPair[],
+  remove = false,
+): Promise<number> {
+  let total = 0
+  for (let from = 0; from === 0 || from < pairs.length; from += MAX_HYBRID_PAIRS_PER_CHANGE) {
+    const batch = pairs.slice(from, from + MAX_HYBRID_PAIRS_PER_CHANGE)
+    total = (await client.changeHybridPairs({ pairs: batch, remove }, { timeoutMs: REGISTER_TIMEOUT_MS }))
+      .total
+  }
+  return total
+}

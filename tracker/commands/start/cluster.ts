@@ -1,0 +1,256 @@
+// Implements `skep start --replicas n --shards m`, which runs a whole cluster in one terminal with one `skep
+// tracker` process per replica. A replica that exits is not restarted, since the user may have killed it to
+// try a failover. The replicas stop by themselves if this process dies.
+
+import { type ChildProcess, spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { fileURLToPath } from 'node:url'
+import { type Command, ExitError, Flag, UsageError } from '@skep/cli/command.ts'
+import { printErrorLines } from '@skep/cli/errors.ts'
+import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
+import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
+import { catchSignals, type Signals } from '@skep/cli/signals.ts'
+import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
+import { prepareDataDir } from '../../config/data-dir.ts'
+import type { ResolvedTrackerConfig } from '../../config/table.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
+import { forceExitIfFileReadHangs } from '../../threads/exit.ts'
+import { agentAnnounceUrls, startAgent } from './agent.ts'
+import { clusterBanner, type ReplicaBannerRow } from './banner.ts'
+import { type ReplicaLaunchPlan, replicaLaunchPlans } from './cluster-plan.ts'
+import { addStartedShards, listRemovedShards } from './shards.ts'
+
+const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+/** The maximum of both `--replicas` and `--shards`. */
+const MAX_COUNT = 9
+
+/** The IPC message that a replica sends to its parent once it is serving. */
+export type ReplicaReadyMessage = {
+  /** The replica's short ID (`--id`). */
+  readonly shortId: number
+  readonly udpPort: number
+  readonly httpPort: number
+  readonly controlPort: number
+  readonly hosts: readonly string[]
+  readonly allowPrivate: Settings['allowPrivate']
+  readonly passkeys: Settings['passkeys']
+}
+
+type ExitStatus = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
+type ReplicaProcess = {
+  readonly plan: ReplicaLaunchPlan
+  readonly process: ChildProcess
+  readonly ready: Promise<ReplicaReadyMessage>
+  readonly exited: Promise<ExitStatus>
+}
+
+export const addReplicasFlag = (command: Command): Command =>
+  command
+    .addOption(
+      new Flag(
+        '--replicas <number>',
+        `Run a local cluster with this many replicas, one process each. Replica N adds 10 times N to each port and uses the subdirectory rN of --data-dir. From 1 to ${MAX_COUNT}; 3 replicas tolerate one failure, and 5 tolerate two. Default: 1.`,
+      ).helpGroup('Names and addresses:'),
+    )
+    .addOption(
+      new Flag(
+        '--shards <number>',
+        `Partition the torrents over this many local clusters of --replicas replicas each. From 1 to ${MAX_COUNT}. Default: 1.`,
+      ).helpGroup('Names and addresses:'),
+    )
+
+/** Returns the value of `--replicas`. Throws `UsageError`. */
+export const replicaCountOf = (command: Command): number => countOf(command, 'replicas')
+
+/** Returns the value of `--shards`. Throws `UsageError`. */
+export const shardCountOf = (command: Command): number => countOf(command, 'shards')
+
+function countOf(command: Command, option: string): number {
+  const raw = (command.getOptionValue(option) as string | undefined) ?? '1'
+  const count = /^\d$/.test(raw) ? Number(raw) : 0
+  if (count < 1 || count > MAX_COUNT)
+    throw new UsageError(`--${option} is "${raw}": it must be a whole number from 1 to ${MAX_COUNT}`)
+  return count
+}
+
+const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
+
+/**
+ * Runs the cluster until a signal arrives or all replicas have exited, and returns the exit code. `agent` is
+ * the agent's arguments, or null for no agent.
+ */
+export async function runCluster(
+  configured: ResolvedTrackerConfig,
+  { replicas, shards }: { readonly replicas: number; readonly shards: number },
+  agent: readonly string[] | null,
+): Promise<number> {
+  const { config } = configured
+  let keyFile: string
+  try {
+    prepareDataDir(config.dataDir)
+    keyFile = (await readOrGenerateNetworkKey(config.dataDir, config.networkKeyFile)).path
+  } catch (error) {
+    if (!(error instanceof ExitError)) throw error
+    printErrorLines(error.message)
+    return await forceExitIfFileReadHangs(error.exitCode)
+  }
+  const plans = replicaLaunchPlans(configured, replicas, keyFile, shards)
+  if (existsSync(join(config.dataDir, 'replica')))
+    print(
+      `${config.dataDir} also contains the data of a single-replica tracker, which this cluster does not use`,
+    )
+  process.title = 'skep start'
+  STANDARD_OUTPUT.onRecovered = (lines, reason) => print(`output lines dropped: ${lines}, ${reason}`)
+  const signals = catchSignals()
+  if (signals.startupSignal.aborted) return reportStopped()
+  print(
+    `starting ${plans.length} replicas${shards > 1 ? ` in ${shards} shards` : ''}; they serve requests once they have elected a leader`,
+  )
+  const children = await startReplicas(plans, keyFile, signals)
+  if (typeof children === 'number') return children
+  const rows = await Promise.all(children.map(bannerRowOf))
+  const { controlPort } = rows[0]!
+  for (const note of await addStartedShards(shards, controlPort, keyFile, signals.startupSignal)) print(note)
+  STANDARD_OUTPUT.write(clusterBanner(rows, config, keyFile))
+  const localAgent = agent === null ? null : await startClusterAgent(agent, rows, config.dataDir, keyFile)
+  let stopping = false
+  for (const child of children)
+    void child.exited.then((end) => stopping || print(describeUnexpectedExit(child, end)))
+  const outcome = await Promise.race([signals.first, Promise.all(children.map((child) => child.exited))])
+  if (typeof outcome !== 'string') {
+    await localAgent?.stop()
+    print('all replicas have exited')
+    return (
+      outcome.find(({ code }) => code !== OK)?.code ?? (outcome.some(({ signal }) => signal) ? FAILURE : OK)
+    )
+  }
+  stopping = true
+  print(`${outcome}: stopping all replicas`)
+  await Promise.race([localAgent?.stop(), signals.second.catch(() => {})])
+  const ends = await stopAllReplicas(children, signals)
+  const bad = children.filter((_, i) => ends[i]!.code !== OK && !reportedExits.has(children[i]!))
+  for (const child of bad) print(`${child.plan.name} exited with ${formatExit(await child.exited)}`)
+  print('stopped')
+  return bad.length === 0 ? OK : FAILURE
+}
+
+/**
+ * Starts the replicas and resolves with them once they are serving. The replicas of a removed shard never
+ * serve, so they are stopped again. Resolves with an exit code if a replica exits or a signal arrives first.
+ */
+async function startReplicas(
+  plans: readonly ReplicaLaunchPlan[],
+  keyFile: string,
+  signals: Signals,
+): Promise<readonly ReplicaProcess[] | number> {
+  // A shard without data is a new cluster, which may take the number of a removed one.
+  const shardsWithData = new Set(
+    plans.flatMap(({ shard, dataDir }) => (shard !== 0 && existsSync(dataDir) ? shard : [])),
+  )
+  const children = plans.map(spawnReplica)
+  let unused: readonly ReplicaProcess[] = []
+  const waitForServing = async (): Promise<null> => {
+    const { controlPort } = await children[0]!.ready
+    const removed = shardsWithData.size === 0 ? [] : await listRemovedShards(controlPort, keyFile)
+    unused = children.filter(({ plan }) => removed.includes(plan.shard) && shardsWithData.has(plan.shard))
+    await Promise.all(children.map((child) => unused.includes(child) || child.ready))
+    return null
+  }
+  const failed = await Promise.race([
+    waitForServing(),
+    ...children.map((child) => child.exited.then((exitStatus) => ({ plan: child.plan, exitStatus }))),
+    signals.first.then(() => null),
+  ])
+  if (signals.startupSignal.aborted) {
+    await stopAllReplicas(children, signals)
+    return reportStopped()
+  }
+  if (failed !== null) {
+    const { plan, exitStatus } = failed
+    print(`${plan.name} failed to start (${formatExit(exitStatus)}, see above); stopping all replicas`)
+    await stopAllReplicas(children, signals)
+    return exitStatus.code ?? FAILURE
+  }
+  await stopAllReplicas(unused, signals)
+  return children.filter((child) => !unused.includes(child))
+}
+
+function startClusterAgent(
+  args: readonly string[],
+  rows: readonly (ReplicaBannerRow & ReplicaReadyMessage)[],
+  dataDir: string,
+  networkKeyFile: string,
+): ReturnType<typeof startAgent> {
+  const urls = rows.flatMap((row) => agentAnnounceUrls(row.hosts[0]!, row.udpPort, row.allowPrivate))
+  const firstReplica = { ...rows[0]!, replicaName: rows[0]!.name, networkKeyFile }
+  return startAgent(
+    args,
+    urls,
+    firstReplica,
+    dataDir,
+    rows.map(({ httpPort }) => httpPort),
+  )
+}
+
+function reportStopped(): number {
+  print('stopped')
+  return OK
+}
+
+/** Replicas that exited on their own and were already reported. */
+const reportedExits = new WeakSet<ReplicaProcess>()
+
+function spawnReplica(plan: ReplicaLaunchPlan): ReplicaProcess {
+  const child = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT_PATH, ...plan.commandLineArgs], {
+    stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
+    // Run each replica in a separate process group. Otherwise Ctrl-C would signal each replica twice, which
+    // forces an unclean stop.
+    detached: process.platform !== 'win32',
+    windowsHide: true,
+  })
+  // Standard output needs no prefix, because log lines already include the replica's name.
+  createInterface({ input: child.stdout! }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
+  createInterface({ input: child.stderr! }).on('line', (line) =>
+    process.stderr.write(`${plan.name}: ${line}\n`),
+  )
+  const ready = new Promise<ReplicaReadyMessage>((resolve) => child.once('message', resolve as never))
+  const exited = new Promise<ExitStatus>((resolve) => {
+    child.once('error', () => resolve({ code: FAILURE, signal: null }))
+    child.once('close', (code, signal) => resolve({ code, signal }))
+  })
+  return { plan, process: child, ready, exited }
+}
+
+function stopAllReplicas(children: readonly ReplicaProcess[], signals: Signals): Promise<ExitStatus[]> {
+  signals.second.catch(() => {
+    for (const child of children) child.process.kill('SIGKILL')
+  })
+  for (const child of children) child.process.kill('SIGTERM')
+  return Promise.all(children.map(({ exited }) => exited))
+}
+
+async function bannerRowOf({
+  plan,
+  process: { pid },
+  ready,
+}: ReplicaProcess): Promise<ReplicaBannerRow & ReplicaReadyMessage> {
+  return { ...plan, ...(await ready), pid: pid ?? 0 }
+}
+
+const formatExit = ({ code, signal }: ExitStatus): string =>
+  signal === null ? `exit code ${code}` : `${signal}`
+
+function describeUnexpectedExit(child: ReplicaProcess, end: ExitStatus): string {
+  reportedExits.add(child)
+  const { plan, process: exitedProcess } = child
+  const outcome =
+    end.signal !== null
+      ? `was killed (${end.signal})`
+      : end.code === OK
+        ? 'has stopped'
+        : `exited with ${formatExit(end)}`
+  return `${plan.name} (process ${exitedProcess.pid}) ${outcome}; the cluster keeps serving while a majority is running. To restart the replica: ${skepCommand()} ${quoteShellWords(plan.commandLineArgs)}`
+}

@@ -1,0 +1,28 @@
+// Replicates audit events to every member's event log, so that they outlive the replica that received the
+// request. If the proposal is rejected, the event is recorded locally only. Requests do not wait for it.
+
+import type { EventKind } from '../replica/events.ts'
+import { type AuditEvent, auditEventEntry } from '../swarm/entries/entry.ts'
+import { monotonicMs } from '../threads/state.ts'
+
+type MemberWithEventLog = {
+  readonly term: number
+  readonly events: { add(atMs: number, kind: EventKind, term: number, member: number, detail: string): void }
+}
+type ProposeLogEntry = (entry: Uint8Array) => Promise<'committed' | 'refused' | 'unknown'>
+
+/** Records an audit event. If `propose` is null, it is recorded locally without a log entry. */
+export async function recordAuditEvent(
+  member: MemberWithEventLog,
+  detail: string,
+  propose: ProposeLogEntry | null,
+): Promise<undefined> {
+  const record = { atMs: Date.now(), detail }
+  if (propose === null || (await propose(auditEventEntry(record))) === 'refused')
+    addLocalAuditEvent(member, record)
+}
+
+export const addLocalAuditEvent = (
+  { term, events }: MemberWithEventLog,
+  { atMs, detail }: AuditEvent,
+): void => events.add(atMs - Date.now() + monotonicMs(), 'audit', term, 0, detail)

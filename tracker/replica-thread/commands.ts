@@ -1,0 +1,133 @@
+// Dispatches commands from the main thread to the replica's components, and tags each response with the
+// command's ID.
+
+import type { ProposalOutcome } from '../replica/batches/proposals.ts'
+import type { MembershipRequest } from '../replica/membership/requests.ts'
+import type { InjectedNetworkFault } from '../replica/transport/frames/types.ts'
+import { isConfigEntry } from '../swarm/entries/entry.ts'
+import { monotonicMs } from '../threads/state.ts'
+import { recordAuditEvent } from './audit.ts'
+import type { BackupStreams } from './backup.ts'
+import { DEFAULT_COMMIT_TIMEOUT_MS, type ReplicaComponents } from './components.ts'
+import { startOrCancelDrain } from './drain.ts'
+import type { InjectedReplicaFault, ReplicaCommand } from './messages.ts'
+import type { ReplicaShutdown } from './shutdown.ts'
+import { collectReplicaStatus, type MainLoopState } from './status.ts'
+
+export type ReplicaCommands = ReturnType<typeof createCommands>
+
+/** Returns the functions that the main thread calls through its `ReplicaHandle`. */
+export function createCommands(
+  components: ReplicaComponents,
+  backups: BackupStreams,
+  shutdown: ReplicaShutdown,
+  loopState: MainLoopState,
+) {
+  const { options, log, member, changeFeed, membershipController, network } = components
+  const propose = (entry: Uint8Array) => proposeEntry(components, shutdown, entry)
+  return {
+    status: () => collectReplicaStatus(components, loopState),
+    /**
+     * Proposes a single Raft log entry, such as new settings or access lists. 'unknown' means that it timed
+     * out and may still commit.
+     */
+    propose: (entry: Uint8Array) =>
+      // Only shard 0 changes the configuration. The other shards copy it.
+      isConfigEntry(entry) && (options.cluster?.shard ?? 0) !== 0 ? ('refused' as const) : propose(entry),
+    /**
+     * Publishes a torrent (see swarm/table/publications.ts). The record is batched with the front ends'
+     * changes.
+     */
+    publishTorrent: async (record: Int32Array) =>
+      refusesChanges(components, shutdown)
+        ? 'refused'
+        : changeFeed.publicationQueue.enqueue(record, monotonicMs()),
+    /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
+    async takeSnapshot() {
+      const { replica } = member
+      await replica.snapshots.takeSnapshot(replica.appliedIndex, replica.confState)
+      return log.snapshot!.index
+    },
+    /**
+     * Adds, promotes, demotes or removes a member, or transfers leadership. Succeeds only on the leader. The
+     * reply includes a human-readable message.
+     */
+    changeMembership: (request: MembershipRequest) => membershipController.handleRequest(request),
+    /** Returns the cluster events after event number `since`, oldest first. The last 1,000 are kept. */
+    clusterEventsAfter: (since: number) => listDisplayEvents(components, since),
+    /** Adds an audit event. With `replicate`, it is replicated to the event logs of all members. */
+    recordAuditEvent: (detail: string, replicate: boolean) =>
+      recordAuditEvent(member, detail, replicate ? propose : null),
+    /**
+     * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns
+     * false if the member is unknown or fault injection is disabled.
+     */
+    injectNetworkFault: (member: number, fault: InjectedNetworkFault | null) =>
+      network?.injectFault(member, fault) ?? false,
+    /** Injects a fault into this replica. Returns false if fault injection is disabled. */
+    injectLocalFault: (fault: InjectedReplicaFault) => injectLocalFault(components, fault),
+    /**
+     * Starts or cancels draining. A draining replica keeps serving, but avoids leadership if another member
+     * can lead. Resolves with a human-readable result.
+     */
+    setDraining: (on: boolean) => startOrCancelDrain(components, on),
+    startBackup: (includeCredentials: boolean) => backups.startBackup(includeCredentials),
+    readBackupChunk: (id: string) => backups.readNextChunk(id),
+    endBackup: (id: string) => backups.endBackup(id),
+  }
+}
+
+/** Runs a command and sends its response. */
+export function runCommand(
+  { emitToMainThread }: ReplicaComponents,
+  commands: ReplicaCommands,
+  { name, args, commandId }: Extract<ReplicaCommand, { kind: 'call' }>,
+): void {
+  const result: unknown = Reflect.apply(commands[name as keyof ReplicaCommands], commands, args)
+  const respond = (value: unknown): void => emitToMainThread({ kind: 'response', commandId, value })
+  // If the command finishes synchronously, respond at once, before any other work runs.
+  if (!(result instanceof Promise)) respond(result)
+  else
+    result.then(respond, (error: Error) =>
+      emitToMainThread({ kind: 'error', commandId, message: error.message }),
+    )
+}
+
+export async function proposeEntry(
+  components: ReplicaComponents,
+  shutdown: ReplicaShutdown,
+  entry: Uint8Array,
+): Promise<ProposalOutcome> {
+  const { member, options } = components
+  if (refusesChanges(components, shutdown)) return 'refused'
+  const { promise, resolve } = Promise.withResolvers<'unknown'>()
+  const timeout = setTimeout(() => resolve('unknown'), options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
+  const outcome = await Promise.race([member.propose(entry), promise])
+  clearTimeout(timeout)
+  return outcome
+}
+
+const refusesChanges = ({ log, member }: ReplicaComponents, shutdown: ReplicaShutdown): boolean =>
+  log.writeFailure !== null || member.lacksWritableMajority || shutdown.isShuttingDown
+
+/** Injects a slow disk or a thread pause. The pause starts only after the command's response is sent. */
+function injectLocalFault(
+  { options, servingState, diskDelayInjector }: ReplicaComponents,
+  fault: InjectedReplicaFault,
+): boolean {
+  if ((options.cluster?.allowFaults ?? options.allowFaults) !== true) return false
+  if (fault.kind === 'slow disk') diskDelayInjector.startDelayingWrites(fault.delayMs, fault.durationMs)
+  else if (fault.durationMs > 0) setImmediate(() => servingState.blockReplicaThread(fault.durationMs))
+  return true
+}
+
+/** Returns the cluster events after event number `since`, with wall-clock times for display. */
+function listDisplayEvents({ member, roster }: ReplicaComponents, since: number) {
+  const offsetMs = Date.now() - monotonicMs()
+  return member.events.eventsAfterNumber(since).map(({ atMs, ...e }) => ({
+    ...e,
+    at: new Date(atMs + offsetMs).toISOString(),
+    name: e.member === 0 ? '' : roster.nameOf(e.member),
+    memberNumber: e.member === 0 ? 0 : roster.shortIdOf(e.member),
+  }))
+}

@@ -1,0 +1,436 @@
+// Builds and wires the components of the replica thread: log, swarm table, feed, member, membership
+// controller, status reports, snapshot transfers and network. The set is created once. Other modules depend
+// on these components instead of on the main loop, which is in main-loop.ts.
+
+import { randomBytes } from 'node:crypto'
+import type { ConfState, Core, Entry } from '@skep/raft'
+import {
+  type Directory,
+  memberIdsOf,
+  REMOVED_FROM_CLUSTER_MESSAGE,
+  rejectionIfNotMember,
+} from '../replica/directory/directory.ts'
+import {
+  IncarnationRegistry,
+  type KnownIncarnation,
+  rejectionIfRunningFromCopy,
+} from '../replica/directory/incarnations.ts'
+import { MembersMachine } from '../replica/directory/members-machine.ts'
+import type { InjectedDiskDelay } from '../replica/log/disk-delay.ts'
+import type { LogStore } from '../replica/log/log.ts'
+import { Member } from '../replica/member.ts'
+import type { Identity } from '../replica/membership/bootstrap/decide.ts'
+import { recordVersionAndRejectIfOld } from '../replica/membership/cluster-version.ts'
+import { MembershipController } from '../replica/membership/controller.ts'
+import { restoreSnapshot } from '../replica/ready-loop/snapshots.ts'
+import { SnapshotTransfers } from '../replica/snapshot/streams.ts'
+import type { Frame } from '../replica/transport/frames/frame.ts'
+import { allocateExecutorRings, ShardNetwork } from '../shard/forward/network.ts'
+import { type BootstrapRecord, bootstrapEntry } from '../swarm/entries/entry.ts'
+import { clusterIdOf } from '../swarm/machine/apply.ts'
+import { SwarmMachine } from '../swarm/machine/machine.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
+import { Store } from '../swarm/table/store.ts'
+import type { FrontEndRingBuffers } from '../threads/producer.ts'
+import { monotonicMs, SharedReplicaState } from '../threads/state.ts'
+import { addLocalAuditEvent } from './audit.ts'
+import { type PendingRingBatch, RingFeed } from './feed.ts'
+import type { ReplicaOptions, ReplicaThreadEvent } from './messages.ts'
+import type { Network } from './network.ts'
+import { MemberRoster } from './roster.ts'
+import { MAX_ADDRESSES_PER_REPORT, MemberReports } from './status-report.ts'
+import { buildClusterView } from './view.ts'
+import { WebSocketRelay } from './websocket-relay.ts'
+
+/** Default keepalive interval, which a standalone replica uses. */
+const DEFAULT_KEEPALIVE_MS = 1000
+export const DEFAULT_COMMIT_TIMEOUT_MS = 3500
+const MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS = 600_000
+
+/** The components that exist before the member is created. */
+export type ReplicaStartupResources = {
+  readonly options: ReplicaOptions
+  readonly emitToMainThread: (event: ReplicaThreadEvent) => void
+  readonly log: LogStore
+  /** Injects delays into disk writes. */
+  readonly diskDelayInjector: InjectedDiskDelay
+  readonly raftCore: Core
+  readonly identity: Identity
+  /** The members known before the log or a snapshot is applied. */
+  readonly startDirectory: Directory
+  readonly swarmTableBuffers: Store['buffers']
+  /** Null for a standalone replica. */
+  readonly network: Network | null
+}
+
+/** Callbacks into the main loop. */
+export type MainLoopCallbacks = {
+  /** Calls `what`, wakes the replica's main loop, and returns the call's result. */
+  runAndWakeLoop<T>(what: () => T): T
+  /** Called after frames from other members arrive, to update the state that front ends see. */
+  onFramesReceived(): void
+  /** Called when this replica has been removed from the cluster. */
+  onRemovedFromCluster(message: string): void
+  /**
+   * Called with the reason when another member rejects this process as a stale or duplicate copy, and with ''
+   * when one accepts it.
+   */
+  onRejectedAsCopy(message: string): void
+}
+
+/** The components that the Raft member is built from. */
+type StateComponents = ReplicaStartupResources & {
+  readonly mainLoopCallbacks: MainLoopCallbacks
+  readonly incarnation: number
+  readonly keepaliveMs: number
+  readonly swarmTable: Store
+  readonly swarmMachine: SwarmMachine
+  readonly membersMachine: MembersMachine
+  readonly roster: MemberRoster
+  readonly changeFeed: RingFeed
+  readonly statusReports: MemberReports
+  readonly incarnations: IncarnationRegistry
+}
+
+export type MemberComponents = StateComponents & ReturnType<typeof createRaftMember>
+export type ReplicaComponents = Awaited<ReturnType<typeof createComponents>>
+
+/** Loads the latest snapshot into the swarm table and builds the replica thread's components. */
+export async function createComponents(
+  opened: ReplicaStartupResources,
+  mainLoopCallbacks: MainLoopCallbacks,
+) {
+  const { options, log, identity, startDirectory, network } = opened
+  const swarmTable = new Store(opened.swarmTableBuffers)
+  let wasBootstrapped = false
+  const isBootstrapped = (): boolean => {
+    wasBootstrapped ||= clusterIdOf(swarmTable) !== ''
+    return wasBootstrapped
+  }
+  // `swarm`, `feed` and `member` refer to each other, but only in callbacks that run after all three exist.
+  const swarmMachine = new SwarmMachine(
+    swarmTable,
+    {
+      onChangesApplied: (...applied) => changeFeed.onPartApplied(...applied),
+      onBatch: (from, incarnation, number, taken) => {
+        if (taken) changeFeed.onBatchApplied(from, incarnation)
+        member.forwarder.onBatchApplied(from, incarnation, number)
+      },
+      onAuditEvent: (note) => addLocalAuditEvent(member, note),
+    },
+    () => changeFeed.notifyFrontEnds(),
+    (index) => log.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
+  )
+  const membersMachine = new MembersMachine(swarmMachine, startDirectory, (id) => {
+    swarmMachine.forgetMember(id)
+    incarnations.forgetRemovedMember(id)
+  })
+  await restoreSnapshot(log, membersMachine)
+  const incarnation = await log.incrementStartCount()
+  const incarnations = createIncarnationRegistry(opened, incarnation)
+  const executorRings = allocateExecutorRings()
+  const changeFeed = createChangeFeed(opened, executorRings, incarnation, swarmMachine, isBootstrapped)
+  const statusReports = createStatusReports(opened, incarnations, () => member)
+  const roster = createMemberRoster(opened, membersMachine, statusReports)
+  const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
+  const base = {
+    ...opened,
+    mainLoopCallbacks,
+    incarnation,
+    keepaliveMs,
+    swarmTable,
+    swarmMachine,
+    membersMachine,
+    roster,
+    changeFeed,
+    statusReports,
+    incarnations,
+  }
+  const parts: MemberComponents = { ...base, ...createRaftMember(base) }
+  const { member } = parts
+  const servingState = new SharedReplicaState(options.servingStateBuffer)
+  const webSocketRelay = new WebSocketRelay(options.webSocketRelayPort, network, {
+    id: identity.memberId,
+    incarnation,
+  })
+  return {
+    ...parts,
+    servingState,
+    webSocketRelay,
+    membershipController: createMembershipController(parts),
+    /** Null for a standalone replica. */
+    shardNetwork: createShardNetwork(opened, swarmTable, executorRings),
+    /** Returns true once the bootstrap entry has been applied. */
+    isBootstrapped,
+  }
+}
+
+/** Creates the Raft member and its snapshot transfers, which are null for a standalone replica. */
+function createRaftMember(base: StateComponents) {
+  const {
+    options,
+    identity,
+    network,
+    mainLoopCallbacks,
+    incarnation,
+    swarmTable,
+    roster,
+    statusReports,
+    incarnations,
+  } = base
+  const member: Member<PendingRingBatch> = new Member(
+    {
+      ...base,
+      core: base.raftCore,
+      group: 0,
+      id: identity.memberId,
+      machine: base.membersMachine,
+      feed: base.changeFeed,
+      transport: network?.transport ?? NULL_TRANSPORT,
+      snapshotTransport: {
+        sendSnapshot: (to, m) => snapshotTransfers?.queueSnapshotTransfer(to, m),
+      },
+      requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
+      snapshotLogBytes: options.snapshotLogBytes,
+      isFirstStart: incarnation === 1,
+      clusterVersion: () => swarmTable.clusterVersion,
+      leaderPriorityOf: (id) => roster.leadershipPreferenceOf(id),
+      transfersToHighestPriority: options.cluster?.preferHighest ?? false,
+      isLeaderByRequestedTransfer: () => statusReports.becameLeaderByTransfer(member.term),
+      onLeaseReleased: () => mainLoopCallbacks.onFramesReceived(),
+      onLeadershipChange: (isLeader) => {
+        incarnations.onLeadershipChange(
+          isLeader,
+          (id, nonce) => network?.transport.isProcessConnected(id, nonce) ?? false,
+        )
+        if (!isLeader) snapshotTransfers?.cancelTransfersExceptTo(null)
+      },
+      onConfigurationChange: (confState, entry) =>
+        handleConfigurationChange({ ...base, member, snapshotTransfers }, confState, entry),
+    },
+    monotonicMs(),
+  )
+  const snapshotTransfers = network && createSnapshotTransfers(base, network, member)
+  return { member, snapshotTransfers }
+}
+
+const createShardNetwork = (
+  { options, network }: ReplicaStartupResources,
+  store: Store,
+  rings: FrontEndRingBuffers,
+): ShardNetwork | null =>
+  network === null || options.shardFrontEnds === undefined
+    ? null
+    : new ShardNetwork({
+        ...options.shardFrontEnds,
+        store,
+        rings,
+        servingState: new SharedReplicaState(options.servingStateBuffer),
+        transport: network.transport,
+        networkKeys: network.networkKeys,
+        requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
+      })
+
+const createChangeFeed = (
+  { options, identity }: ReplicaStartupResources,
+  executorRings: FrontEndRingBuffers,
+  incarnation: number,
+  swarm: SwarmMachine,
+  isBootstrapped: () => boolean,
+): RingFeed =>
+  new RingFeed({
+    member: identity.memberId,
+    incarnation,
+    frontEndRings: [...options.frontEndRingBuffers, executorRings],
+    acknowledgesBeforeCommit: options.consistency === 'relaxed',
+    now: monotonicMs,
+    timeMs: () => swarm.timeMs,
+    lastAppliedBatchOf: (from) => swarm.lastBatch(from),
+    unappliedBootstrapEntry: () =>
+      isBootstrapped() ? null : bootstrapEntry(identity.bootstrapRecord as BootstrapRecord),
+  })
+
+/**
+ * Creates the registry that detects copied data directories, from this start's details and the stored starts
+ * of the other members.
+ */
+const createIncarnationRegistry = (
+  { identity, log }: ReplicaStartupResources,
+  incarnation: number,
+): IncarnationRegistry => {
+  const nonce = randomBytes(8).toString('hex')
+  const incarnationInfo = {
+    nonce,
+    incarnation,
+    writeBatchCount: log.writeBatchCountAtOpen,
+    lastIndex: log.lastIndex,
+  }
+  return new IncarnationRegistry(identity.memberId, incarnationInfo, log.encodedMemberStarts)
+}
+
+const createStatusReports = (
+  { options, identity, log, network }: ReplicaStartupResources,
+  incarnations: IncarnationRegistry,
+  member: () => Member<PendingRingBatch>,
+): MemberReports =>
+  new MemberReports({
+    localMemberId: identity.memberId,
+    otherMemberIds: () => member().otherMemberIds,
+    send: (to, body) => network?.transport.sendKeepalive(0, to, body),
+    onObservedAddress: (observed) => network?.recordAdvertisedAddress(observed),
+    ownReport: () => ({
+      version: options.softwareVersion ?? '',
+      applied: member().replica.appliedIndex,
+      diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
+      control: options.controlAddress ?? '',
+      agreedUpgradeVersion: agreedVersionOf(options),
+      number: options.id ?? 0,
+      observedAddresses: (network?.changedMemberAddresses() ?? []).slice(0, MAX_ADDRESSES_PER_REPORT),
+      incarnations: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
+    }),
+  })
+
+const createMemberRoster = (
+  { options, network }: ReplicaStartupResources,
+  members: MembersMachine,
+  reports: MemberReports,
+): MemberRoster =>
+  new MemberRoster({
+    members,
+    isMemberDraining: (id) => reports.reportOf(id)?.draining === true,
+    standaloneShortId: network === null ? (options.id ?? 0) : 0,
+  })
+
+/** Returns the cluster version that this replica agrees to upgrade to, or 0 until it has run long enough. */
+const agreedVersionOf = ({
+  raiseClusterVersionAfterMs = MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS,
+}: ReplicaOptions): number => (performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0)
+
+function createMembershipController(parts: MemberComponents): MembershipController {
+  const { identity, swarmTable, member, statusReports } = parts
+  return new MembershipController({
+    identity,
+    clusterView: () => buildClusterView(parts),
+    clusterVersion: () => swarmTable.clusterVersion,
+    proposeConfChange: (change) => member.proposeConfChange(change),
+    transferLeadership: (to) => {
+      statusReports.announceTransfer(member.term, to, monotonicMs())
+      return member.transferLeadership(to, monotonicMs())
+    },
+    onMembershipChanged: (message) => {
+      member.events.add(monotonicMs(), 'members changed', member.term, 0, message)
+    },
+  })
+}
+
+const createSnapshotTransfers = (
+  { log, mainLoopCallbacks: loop }: StateComponents,
+  network: Network,
+  member: Member<PendingRingBatch>,
+): SnapshotTransfers => {
+  const { replica } = member
+  return new SnapshotTransfers({
+    raftGroupId: 0,
+    log,
+    transport: network.transport,
+    now: monotonicMs,
+    yieldToEventLoop: () => new Promise((resolve) => setImmediate(resolve)),
+    reportResultToRaft: (to, ok) => loop.runAndWakeLoop(() => member.reportSnapshotResult(to, ok)),
+    retainLogEntriesAfter: (index) => replica.snapshots.pinAgainstCompaction(index),
+    retakeSnapshot: () =>
+      void replica.snapshots.takeSnapshot(replica.appliedIndex, replica.confState).catch(() => {}),
+    term: () => replica.status.term,
+    commitIndex: () => replica.status.commit,
+    installSnapshot: (message, record) =>
+      loop.runAndWakeLoop(() => member.stepSnapshot(message, record, monotonicMs())),
+  })
+}
+
+/** Routes network events to the member from now on. */
+export function routeNetworkEvents(parts: ReplicaComponents, network: Network): void {
+  const {
+    identity,
+    incarnations,
+    member,
+    membersMachine,
+    statusReports,
+    snapshotTransfers,
+    membershipController,
+    mainLoopCallbacks,
+    swarmTable,
+  } = parts
+  const { replica } = member
+  const { lastIndex } = parts.log
+  network.attachMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
+    onFrame: (frame) => {
+      if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
+      const report = statusReports.storeReportFromFrame(frame)
+      if (report !== null) mergeIncarnations(parts, network, frame, report.incarnations)
+      member.receiveFrame(frame, monotonicMs())
+    },
+    onReadFinished: () => mainLoopCallbacks.runAndWakeLoop(() => mainLoopCallbacks.onFramesReceived()),
+    fillRaftHeaderFields: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
+    rejectionForHello: (hello, rival) =>
+      rejectionIfNotMember(membersMachine.directory, replica.confState, replica.appliedIndex, hello) ??
+      rejectionIfRunningFromCopy(incarnations, replica, hello, rival) ??
+      recordVersionAndRejectIfOld(member.peers, swarmTable.clusterVersion, hello),
+    onMemberConnected: (id) => {
+      mainLoopCallbacks.onRejectedAsCopy('')
+      mainLoopCallbacks.runAndWakeLoop(() => member.onMemberConnected(id))
+    },
+    onMemberStarted: (id) => {
+      statusReports.discardReportOf(id)
+      member.onMemberRestarted(id)
+    },
+    onRejectedByMember: (_id, rejection) => {
+      if (rejection.code === 'removed member')
+        mainLoopCallbacks.onRemovedFromCluster(REMOVED_FROM_CLUSTER_MESSAGE)
+      if (rejection.code === 'stale copy' || rejection.code === 'duplicate')
+        mainLoopCallbacks.onRejectedAsCopy(rejection.message)
+      if (rejection.final === true)
+        mainLoopCallbacks.runAndWakeLoop(() => member.stopAsDuplicateOrStale(rejection.message))
+    },
+    onStreamBegin: (begin) => snapshotTransfers!.acceptSnapshotStream(begin),
+    onQuery: (query) => membershipController.handleQuery(query),
+    isLogReplayDone: () => replica.appliedIndex >= lastIndex,
+    incarnationState: (reported) => incarnations.incarnationState(reported),
+    currentLeaderId: () => replica.status.leader,
+    onMemberAddressChanged: (message) => parts.emitToMainThread({ kind: 'note', message }),
+  })
+  network.setMemberDirectory(membersMachine.directory, identity.memberId)
+}
+
+/**
+ * Records the member starts (incarnations) in a status report, and disconnects processes that they supersede.
+ * The leader's report is authoritative.
+ */
+function mergeIncarnations(
+  parts: ReplicaComponents,
+  network: Network,
+  frame: Frame,
+  reported: readonly KnownIncarnation[],
+): void {
+  const { leader, term } = parts.member.replica.status
+  const byLeader = frame.from === leader && frame.term === term
+  for (const id of parts.incarnations.mergeStatusReport(reported, byLeader ? { id: leader, term } : null))
+    network.transport.closeSuperseded(id)
+}
+
+function handleConfigurationChange(parts: MemberComponents, confState: ConfState, entry: Entry | null): void {
+  const { network, identity, membersMachine, roster, snapshotTransfers, mainLoopCallbacks } = parts
+  membersMachine.onConfigurationChange(confState, entry)
+  roster.recomputeFromDirectory()
+  snapshotTransfers?.cancelTransfersExceptTo(new Set(memberIdsOf(confState)))
+  network?.setMemberDirectory(membersMachine.directory, identity.memberId)
+  if (entry !== null && !memberIdsOf(confState).includes(identity.memberId))
+    mainLoopCallbacks.onRemovedFromCluster(REMOVED_FROM_CLUSTER_MESSAGE)
+}
+
+/** No-op transport for a standalone replica. */
+const NULL_TRANSPORT = {
+  send: () => {},
+  sendBatch: () => false,
+  sendBatchVerdict: () => {},
+  sendKeepalive: () => {},
+  flush: () => {},
+}

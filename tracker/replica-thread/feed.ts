@@ -1,0 +1,320 @@
+// Connects the front ends' ring buffers to the member. Drains each producer's (front end's) changes and peer
+// refreshes into an encoded batch when the member asks for one, and reports the outcome of the changes back
+// to each producer.
+//
+// Every commit has a fixed cost, so a batch is delayed until `lingerMs` after the previous one, unless many
+// changes are already waiting. Refreshes wait up to one second.
+
+import { writeSync } from 'node:fs'
+import type { ChangeFeed, FeedBatch } from '../replica/batches/feed.ts'
+import { BatchWriter, batchEntry, MEMBER_BATCH_HEADER_WORDS } from '../swarm/entries/entry.ts'
+import {
+  APPLIED,
+  type ChangeCommitResult,
+  COMMIT_OUTCOME_UNKNOWN,
+  MOVED,
+  OutcomeRing,
+  REFUSED,
+} from '../threads/outcome.ts'
+import type { FrontEndRingBuffers } from '../threads/producer.ts'
+import { ChangeRing, WordRing } from '../threads/ring.ts'
+import { findBatchFormatError } from './batch-section.ts'
+import { PUBLICATIONS_FRONT_END_INDEX, PublicationQueue } from './publication-queue.ts'
+
+/** Maximum size of one batch of swarm changes that is proposed to Raft. */
+const MAX_BATCH_BYTES = 1024 * 1024
+/** Number of queued swarm changes at which they are proposed to Raft without waiting for more. */
+const FLUSH_THRESHOLD_CHANGES = 1024
+/**
+ * Maximum number of peer refreshes per front end and batch. With nine front ends, half of the batch remains
+ * for changes.
+ */
+const MAX_REFRESHES_PER_FRONT_END = 14_336
+/** Number of waiting peer refreshes at which a batch is sent immediately. */
+const FLUSH_THRESHOLD_REFRESHES = 16_384
+const MAX_REFRESH_DELAY_MS = 1000
+
+type FrontEndChangeRange = {
+  readonly frontEndIndex: number
+  readonly firstSequenceNumber: number
+  readonly changeCount: number
+}
+/**
+ * A batch that was handed to the member and awaits commit. `wasResultReported` is true once the front ends
+ * have been told the outcome of its changes.
+ */
+export type PendingRingBatch = {
+  readonly changeRanges: readonly FrontEndChangeRange[]
+  /** Arrival time of the oldest change in the batch. */
+  readonly oldestChangeAtMs: number
+  wasResultReported: boolean
+}
+type FrontEndRings = {
+  readonly changeRing: ChangeRing
+  readonly peerRefreshRing: WordRing
+  readonly commitResultRing: OutcomeRing
+  readonly wakeupEventFd: number
+  hasUnpublishedResults: boolean
+}
+
+export type RingFeedOptions = {
+  readonly member: number
+  readonly incarnation: number
+  readonly frontEndRings: readonly FrontEndRingBuffers[]
+  /**
+   * True for `--consistency relaxed`: a change is reported as applied as soon as it is taken from its ring.
+   */
+  readonly acknowledgesBeforeCommit: boolean
+  /** Returns the monotonic time in milliseconds, on the same clock as the `nowMs` arguments. */
+  readonly now: () => number
+  /** Returns the cluster's replicated clock in milliseconds, as of the last applied log entry. */
+  readonly timeMs: () => number
+  readonly lastAppliedBatchOf: (member: number) => { incarnation: number; number: number }
+  /** Returns the cluster's bootstrap entry, or null once it has been applied. */
+  readonly unappliedBootstrapEntry: () => Uint8Array | null
+}
+
+export class RingFeed implements ChangeFeed<PendingRingBatch> {
+  private readonly options: RingFeedOptions
+  private readonly frontEndRings: readonly FrontEndRings[]
+  private readonly batchWriter = new BatchWriter(MAX_BATCH_BYTES)
+  private readonly refreshBuffer = new Int32Array(MAX_REFRESHES_PER_FRONT_END)
+  readonly publicationQueue = new PublicationQueue()
+  /** Batches handed to the member and not yet applied, ordered by batch number. */
+  private readonly pendingBatches: PendingRingBatch[] = []
+  private roundRobinStartIndex = 0
+  private lastBatchAtMs = Number.NEGATIVE_INFINITY
+  private refreshFlushDueAtMs = Number.POSITIVE_INFINITY
+  /**
+   * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's
+   * oldest change.
+   */
+  committedBatchCount = 0
+  commitLatencySumMs = 0
+  batchedChangeCount = 0
+
+  constructor(options: RingFeedOptions) {
+    this.options = options
+    this.frontEndRings = options.frontEndRings.map((p) => ({
+      changeRing: new ChangeRing(p.changeRingBuffer),
+      peerRefreshRing: new WordRing(p.peerRefreshRingBuffer),
+      commitResultRing: new OutcomeRing(p.commitResultRingBuffer),
+      wakeupEventFd: p.wakeupEventFd,
+      hasUnpublishedResults: false,
+    }))
+  }
+
+  /**
+   * Returns true if changes are waiting. Refreshes of known peers do not count: no client is waiting for
+   * them.
+   */
+  hasWaitingChanges(): boolean {
+    return (
+      this.publicationQueue.queuedCount > 0 ||
+      this.frontEndRings.some((p) => p.changeRing.readableCount() > 0)
+    )
+  }
+
+  get acknowledgesBeforeCommit(): boolean {
+    return this.options.acknowledgesBeforeCommit
+  }
+
+  /** True if no changes or refreshes are queued or in flight. */
+  get idle(): boolean {
+    return (
+      this.pendingBatches.length === 0 &&
+      !this.hasWaitingChanges() &&
+      this.frontEndRings.every((p) => p.peerRefreshRing.readableCount() === 0)
+    )
+  }
+
+  nextDueMs(nowMs: number, lingerMs: number): number {
+    let changes = this.publicationQueue.queuedCount
+    let refreshes = 0
+    for (const p of this.frontEndRings) {
+      changes += p.changeRing.readableCount()
+      refreshes += p.peerRefreshRing.readableCount()
+    }
+    if (changes >= FLUSH_THRESHOLD_CHANGES || refreshes >= FLUSH_THRESHOLD_REFRESHES) return nowMs
+    if (refreshes > 0 && this.refreshFlushDueAtMs === Number.POSITIVE_INFINITY)
+      this.refreshFlushDueAtMs = nowMs + MAX_REFRESH_DELAY_MS
+    const lingerEndMs = changes > 0 ? this.lastBatchAtMs + lingerMs : Number.POSITIVE_INFINITY
+    return Math.min(lingerEndMs, refreshes > 0 ? this.refreshFlushDueAtMs : Number.POSITIVE_INFINITY)
+  }
+
+  buildNextBatch(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
+    const { batchWriter, frontEndRings } = this
+    const changeRanges: FrontEndChangeRange[] = []
+    batchWriter.beginBatch(this.options.member, this.options.incarnation, number)
+    // Add peer refreshes to the batch first. Reading removes them from their ring, so they must all fit.
+    frontEndRings.forEach(({ peerRefreshRing }, producer) => {
+      const taken = peerRefreshRing.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_FRONT_END)
+      if (taken > 0) batchWriter.addRefreshes(producer, this.refreshBuffer, taken)
+    })
+    // Start with a different front end each time, so that none starves when batches are full.
+    let oldestChangeAtMs = Math.min(nowMs, this.publicationQueue.queuedSinceMs)
+    for (let i = 0; i < frontEndRings.length; i++) {
+      const frontEndIndex = (this.roundRobinStartIndex + i) % frontEndRings.length
+      const p = frontEndRings[frontEndIndex]!
+      const firstSequenceNumber = p.changeRing.head
+      const changeCount = batchWriter.addChanges(
+        frontEndIndex,
+        p.changeRing,
+        firstSequenceNumber,
+        p.changeRing.readableCount(),
+      )
+      if (changeCount === 0) continue
+      oldestChangeAtMs = Math.min(oldestChangeAtMs, p.changeRing.queuedAtMs(firstSequenceNumber))
+      p.changeRing.markRecordsRead(changeCount)
+      this.batchedChangeCount += changeCount
+      changeRanges.push({ frontEndIndex, firstSequenceNumber, changeCount })
+    }
+    const published = this.publicationQueue.moveQueuedIntoBatch(batchWriter)
+    if (published.changeCount > 0) {
+      this.batchedChangeCount += published.changeCount
+      changeRanges.push(published)
+    }
+    this.roundRobinStartIndex++
+    this.lastBatchAtMs = nowMs
+    this.refreshFlushDueAtMs = Number.POSITIVE_INFINITY
+    if (batchWriter.isEmpty) return null
+    const content = {
+      changeRanges,
+      oldestChangeAtMs,
+      wasResultReported: this.options.acknowledgesBeforeCommit,
+    }
+    this.pendingBatches.push(content)
+    if (this.options.acknowledgesBeforeCommit) {
+      this.queueBatchResults(content, APPLIED)
+      this.notifyFrontEnds()
+    }
+    return { encodedBatch: batchWriter.bytes(), content, oldestChangeAtMs }
+  }
+
+  encodeEmptyBatch(number: number): Uint8Array {
+    const writer = new BatchWriter(MEMBER_BATCH_HEADER_WORDS * 4)
+    writer.beginBatch(this.options.member, this.options.incarnation, number)
+    return writer.bytes()
+  }
+
+  /**
+   * Called when the state machine has applied one front end's changes in a batch. The next
+   * `notifyFrontEnds` tells that front end.
+   */
+  onPartApplied(
+    member: number,
+    incarnation: number,
+    producer: number,
+    first: number,
+    count: number,
+    wasMoved = false,
+  ): void {
+    if (member !== this.options.member || incarnation !== this.options.incarnation) return
+    // Batches are applied in order, so these changes belong to the oldest pending batch.
+    if (this.pendingBatches[0]?.wasResultReported === false)
+      this.queueCommitResult(producer, first, count, wasMoved ? MOVED : APPLIED)
+  }
+
+  /** Called when the state machine has applied a whole batch. */
+  onBatchApplied(member: number, incarnation: number): void {
+    if (member !== this.options.member || incarnation !== this.options.incarnation) return
+    const content = this.pendingBatches.shift()
+    if (content === undefined || content.changeRanges.length === 0) return
+    this.committedBatchCount++
+    this.commitLatencySumMs += this.options.now() - content.oldestChangeAtMs
+  }
+
+  reportOutcome(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
+    if (!content.wasResultReported) this.queueBatchResults(content, COMMIT_RESULT_CODES[outcome])
+    content.wasResultReported = true
+    // A batch with an unknown outcome may still commit. Keep it, so that the outcome of its changes is not
+    // reported a second time.
+    if (outcome !== 'unknown') this.pendingBatches.splice(this.pendingBatches.indexOf(content), 1)
+  }
+
+  rejectUnbatchedChanges(): number {
+    let changes = this.publicationQueue.resolveQueued('refused')
+    this.frontEndRings.forEach((p, number) => {
+      const count = p.changeRing.readableCount()
+      if (count > 0) {
+        this.queueCommitResult(number, p.changeRing.head, count, REFUSED)
+        p.changeRing.markRecordsRead(count)
+        changes += count
+      }
+      while (p.peerRefreshRing.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
+    })
+    return changes
+  }
+
+  dropUnbatchedChanges(beforeMs: number): number {
+    let changes = this.publicationQueue.resolveQueued('unknown', beforeMs)
+    this.frontEndRings.forEach(({ changeRing }, number) => {
+      const waiting = changeRing.readableCount()
+      let count = 0
+      while (count < waiting && changeRing.queuedAtMs(changeRing.head + count) < beforeMs) count++
+      if (count === 0) return
+      this.queueCommitResult(number, changeRing.head, count, COMMIT_OUTCOME_UNKNOWN)
+      changeRing.markRecordsRead(count)
+      changes += count
+    })
+    return changes
+  }
+
+  /** Tells the front ends whether their changes were applied, and wakes those that sleep. */
+  notifyFrontEnds(): void {
+    for (const p of this.frontEndRings) {
+      if (!p.hasUnpublishedResults) continue
+      p.hasUnpublishedResults = false
+      p.commitResultRing.publishToFrontEnd()
+      if (!p.commitResultRing.clearSleepFlag()) continue
+      if (p.wakeupEventFd >= 0) writeSync(p.wakeupEventFd, EVENTFD_INCREMENT)
+      else Atomics.notify(p.commitResultRing.controlWords, SLEEP_FLAG_WORD_INDEX)
+    }
+  }
+
+  encodeEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
+    return batchEntry(timeMs, sections)
+  }
+
+  pendingBootstrapEntry(): Uint8Array | null {
+    return this.options.unappliedBootstrapEntry()
+  }
+
+  isValidEncodedBatch(section: Uint8Array, member: number, incarnation: number, number: number): boolean {
+    return findBatchFormatError(section, member, incarnation, number) === null
+  }
+
+  lastAppliedEntryTimeMs(): number {
+    return this.options.timeMs()
+  }
+
+  lastAppliedBatch(member: number): { incarnation: number; number: number } {
+    return this.options.lastAppliedBatchOf(member)
+  }
+
+  private queueBatchResults(content: PendingRingBatch, outcome: ChangeCommitResult): void {
+    for (const { frontEndIndex, firstSequenceNumber, changeCount } of content.changeRanges)
+      this.queueCommitResult(frontEndIndex, firstSequenceNumber, changeCount, outcome)
+  }
+
+  private queueCommitResult(
+    producer: number,
+    first: number,
+    count: number,
+    outcome: ChangeCommitResult,
+  ): void {
+    if (producer === PUBLICATIONS_FRONT_END_INDEX) {
+      this.publicationQueue.resolveInFlight(first, count, outcome)
+      return
+    }
+    const p = this.frontEndRings[producer]!
+    if (!p.commitResultRing.push(first, count, outcome))
+      throw new Error(`the ring buffer for the commit results of front end ${producer} is full`)
+    p.hasUnpublishedResults = true
+  }
+}
+
+const COMMIT_RESULT_CODES = { applied: APPLIED, refused: REFUSED, unknown: COMMIT_OUTCOME_UNKNOWN } as const
+/** Index of the shared 32-bit flag on which a front end sleeps while it waits for commit results. */
+const SLEEP_FLAG_WORD_INDEX = 32
+const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)

@@ -1,0 +1,229 @@
+// The main thread's handle to the replica thread: starts it, sends it commands and stops it. The thread is
+// never restarted. If it exits, `whenFailed` gives the reason and the process must exit too.
+
+import { Worker } from 'node:worker_threads'
+import { ExitError } from '@skep/cli/command.ts'
+import { COPY, INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
+import { residentMemoryRanges } from '../swarm/snapshot/snapshot.ts'
+import type { StoreBuffers } from '../swarm/table/layout.ts'
+import { Store } from '../swarm/table/store.ts'
+import { SharedReplicaState } from '../threads/state.ts'
+import type { ReplicaCommands } from './commands.ts'
+import type {
+  InjectedReplicaFault,
+  ReplicaCommand,
+  ReplicaFailureKind,
+  ReplicaOptions,
+  ReplicaThreadEvent,
+} from './messages.ts'
+
+/**
+ * Young generation limit of the replica thread. Its allocations are short-lived, and V8's default would let
+ * up to 48 MiB of garbage accumulate.
+ */
+const V8_YOUNG_GENERATION_MIB = 6
+
+export type OpenReplicaOptions = ReplicaOptions & {
+  /**
+   * Receives progress messages, such as what startup is waiting for. '' means that it is no longer waiting.
+   */
+  readonly onStatusMessage?: (message: string) => void
+  /** Receives warnings for the log. */
+  readonly onWarning?: (message: string) => void
+  /** Source of network key updates. */
+  readonly networkKeyUpdates?: { subscribe(take: (keys: readonly string[]) => void): void }
+  /** Source of updates to the addresses in the peers file. */
+  readonly seedAddressUpdates?: { subscribe(take: (addresses: readonly string[]) => void): void } | null
+  /** Aborts a startup that is still waiting for other replicas. */
+  readonly signal?: AbortSignal
+}
+
+export type ReplicaHandle = Awaited<ReturnType<typeof openReplica>>
+
+const EXIT_CODE_BY_FAILURE_KIND: Record<ReplicaFailureKind, number> = {
+  damaged: IO,
+  locked: IO,
+  format: USAGE,
+  disk: IO,
+  full: TEMPORARY,
+  forbidden: NO_PERMISSION,
+  refused: USAGE,
+  copy: COPY,
+  stopped: OK,
+  port: UNAVAILABLE,
+  panic: INTERNAL,
+  bug: INTERNAL,
+}
+
+/** The reason why the replica failed to start or exited, with the matching process exit code. */
+export class ReplicaFailed extends ExitError {
+  override readonly name = 'ReplicaFailed'
+  readonly kind: ReplicaFailureKind
+  constructor(kind: ReplicaFailureKind, message: string, stack?: string) {
+    super(message, EXIT_CODE_BY_FAILURE_KIND[kind])
+    this.kind = kind
+    if (stack !== undefined && (kind === 'bug' || kind === 'panic')) this.stack = stack
+  }
+}
+
+type PendingCommand = { readonly resolve: (value: never) => void; readonly reject: (error: Error) => void }
+
+/**
+ * Starts the replica thread. Resolves when its swarm table is readable, which may be before there is a
+ * leader. Rejects with ReplicaFailed.
+ */
+export const openReplica = async ({
+  onStatusMessage,
+  onWarning,
+  networkKeyUpdates,
+  seedAddressUpdates,
+  signal,
+  ...options
+}: OpenReplicaOptions) => {
+  const worker = startThread(options)
+  const control = new SharedReplicaState(options.servingStateBuffer)
+  const pending = new Map<number, PendingCommand>()
+  let count = 0
+  let stopping = false
+  let failure: ReplicaFailed | null = null
+  const lastMessageByKind = new Map<ReplicaThreadEvent['kind'], string>()
+  const failed = Promise.withResolvers<ReplicaFailed>()
+  const serving = Promise.withResolvers<void>()
+  const opened = Promise.withResolvers<StoreBuffers>()
+  const ended = Promise.withResolvers<void>()
+  const send: Send = (command) =>
+    new Promise((resolve, reject) => {
+      if (failure !== null) return reject(failure)
+      pending.set(++count, { resolve, reject })
+      post({ ...command, commandId: count })
+    })
+  const post = (command: ReplicaCommand): void => worker.postMessage(command)
+  const stopEarly = (): void => post({ kind: 'stop', commandId: 0, purge: false })
+  const fail = (error: ReplicaFailed): void => {
+    failure ??=
+      signal?.aborted === true
+        ? new ReplicaFailed('stopped', 'the replica was stopped during startup')
+        : error
+    for (const { reject } of pending.values()) reject(failure)
+    pending.clear()
+    opened.reject(failure)
+    if (!stopping) failed.resolve(failure)
+  }
+  worker.on('message', (event: ReplicaThreadEvent) => {
+    if (event.kind === 'open' && signal?.aborted === true) stopEarly()
+    else if (event.kind === 'open') opened.resolve(event.store)
+    else if (event.kind === 'serving') serving.resolve()
+    else if (event.kind === 'warning') onWarning?.(event.message)
+    else if (event.kind === 'note' || event.kind === 'removed' || event.kind === 'incarnationRejected') {
+      lastMessageByKind.set(event.kind, event.message)
+      onStatusMessage?.(event.message)
+    } else if (event.kind === 'failed') fail(new ReplicaFailed(event.failureKind, event.message, event.stack))
+    else if (event.kind === 'response') pending.get(event.commandId)?.resolve(event.value as never)
+    else pending.get(event.commandId)?.reject(new Error(event.message))
+    if (event.kind === 'response' || event.kind === 'error') pending.delete(event.commandId)
+  })
+  signal?.addEventListener('abort', stopEarly)
+  networkKeyUpdates?.subscribe((now) => post({ kind: 'keys', keys: now }))
+  seedAddressUpdates?.subscribe((now) => post({ kind: 'seedAddresses', seedAddresses: now }))
+  worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
+  worker.on('exit', (code) => {
+    if (code !== OK || !stopping)
+      fail(new ReplicaFailed('bug', `the replica thread exited unexpectedly (exit code ${code})`))
+    ended.resolve()
+  })
+  const swarmTableBuffers = await opened.promise
+  await useHugePages(swarmTableBuffers, ended.promise)
+  return {
+    swarmTableBuffers,
+    /** Resolves when the replica first becomes able to serve announces. */
+    whenFirstServing: serving.promise,
+    /** Resolves if the thread exits without having been stopped. */
+    whenFailed: failed.promise,
+    ...createCommandMethods(remoteOver(send), control),
+    /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
+    removalReason: () => lastMessageByKind.get('removed') ?? '',
+    /**
+     * Returns the reason why another member rejects this process as a stale or duplicate copy, or '' if none
+     * does.
+     */
+    copyRejectionReason: () => lastMessageByKind.get('incarnationRejected') ?? '',
+    /**
+     * Stops the replica after committing the changes that the front ends have queued. With `purge`, also
+     * deletes the log.
+     */
+    async stop({ purge }: { readonly purge: boolean }) {
+      stopping = true
+      control.unblockReplicaThread()
+      if (failure === null) await send({ kind: 'stop', purge })
+      await ended.promise
+    },
+  }
+}
+
+const remoteOver =
+  (send: Send): Remote =>
+  (name) =>
+  (...args) =>
+    send({ kind: 'call', name, args })
+
+/** Returns the handle's methods that run on the replica thread. commands.ts describes them. */
+const createCommandMethods = (remote: Remote, control: SharedReplicaState) => ({
+  status: remote('status'),
+  propose: remote('propose'),
+  publishTorrent: remote('publishTorrent'),
+  takeSnapshot: remote('takeSnapshot'),
+  changeMembership: remote('changeMembership'),
+  clusterEventsAfter: remote('clusterEventsAfter'),
+  injectNetworkFault: remote('injectNetworkFault'),
+  setDraining: remote('setDraining'),
+  recordAuditEvent: (detail: string, replicate: boolean): void =>
+    void remote('recordAuditEvent')(detail, replicate).catch(() => {}),
+  injectLocalFault(fault: InjectedReplicaFault) {
+    control.unblockReplicaThread()
+    return remote('injectLocalFault')(fault)
+  },
+  /**
+   * Takes a snapshot and streams it in chunks as a backup file, without secrets other than the requested
+   * credentials.
+   */
+  async startBackup(includeCredentials = false) {
+    const { id, totalBytes } = await remote('startBackup')(includeCredentials)
+    return { totalBytes, chunks: pullBackupChunks(remote, id) }
+  },
+})
+
+/** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
+async function useHugePages(buffers: StoreBuffers, ended: Promise<void>): Promise<void> {
+  const native = await import('../threads/huge-pages.ts').catch(() => null)
+  const store = new Store(buffers)
+  if (native !== null) void ended.then(native.keepInHugePages(() => residentMemoryRanges(store)))
+}
+
+type Send = (
+  command: { kind: 'stop'; purge: boolean } | { kind: 'call'; name: string; args: unknown[] },
+) => Promise<never>
+
+/** Returns a function that runs the named command on the replica thread. */
+type Remote = <K extends keyof ReplicaCommands>(
+  name: K,
+) => (...args: Parameters<ReplicaCommands[K]>) => Promise<Awaited<ReturnType<ReplicaCommands[K]>>>
+
+/** Yields backup chunks on demand, without read-ahead. A slow reader delays only its own backup. */
+async function* pullBackupChunks(remote: Remote, id: string): AsyncGenerator<Uint8Array> {
+  const next = remote('readBackupChunk')
+  try {
+    for (let piece = await next(id); piece !== null; piece = await next(id)) yield piece
+  } finally {
+    remote('endBackup')(id).catch(() => {})
+  }
+}
+
+const startThread = (options: ReplicaOptions): Worker =>
+  new Worker(new URL('./thread.ts', import.meta.url), {
+    name: 'replica',
+    workerData: options,
+    transferList: [options.webSocketRelayPort, options.shardFrontEnds?.channelPort].filter(
+      (port) => port !== undefined,
+    ),
+    resourceLimits: { maxYoungGenerationSizeMb: V8_YOUNG_GENERATION_MIB },
+  })

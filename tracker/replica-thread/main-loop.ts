@@ -1,0 +1,253 @@
+// Main loop of the replica thread. Drives the member and the membership controller, sleeps when idle, and
+// publishes the serving state to the front ends.
+
+import type { MessagePort } from 'node:worker_threads'
+import { IncarnationRejected } from '../replica/directory/incarnations.ts'
+import { runEventLoop } from '../replica/event-loop.ts'
+import { encodeIdentity } from '../replica/membership/bootstrap/decide.ts'
+import { retiredIndexMemory } from '../swarm/peers/torrent-index.ts'
+import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
+import { monotonicMs, SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../threads/state.ts'
+import { BackupStreams } from './backup.ts'
+import { createCommands, runCommand } from './commands.ts'
+import {
+  createComponents,
+  type ReplicaComponents,
+  type ReplicaStartupResources,
+  routeNetworkEvents,
+} from './components.ts'
+import { transferLeadershipForDrain } from './drain.ts'
+import type { ReplicaCommand } from './messages.ts'
+import { createShardController } from './shard.ts'
+import { ReplicaShutdown } from './shutdown.ts'
+import { Sleeper } from './sleeper.ts'
+import type { MainLoopState } from './status.ts'
+
+/** Interval between syncs of the log's checkpoint file. */
+const LOG_FLUSH_INTERVAL_MS = 1000
+/** Interval between checks for changes that were not committed in time. */
+const COMMIT_TIMEOUT_CHECK_INTERVAL_MS = 100
+/** Interval between rounds of membership and network maintenance. */
+const MEMBERSHIP_UPKEEP_INTERVAL_MS = 200
+/**
+ * Minimum amount of memory worth returning to the OS after the swarm table's index has grown and no longer
+ * uses it.
+ */
+const MIN_MEMORY_RELEASE_BYTES = 512 * 1024
+
+/**
+ * Runs the member until it is stopped, then shuts down gracefully. Rejects on a Raft panic, a log failure or
+ * a bug.
+ */
+export async function runMainLoop(opened: ReplicaStartupResources, port: MessagePort): Promise<void> {
+  let running: MainLoop | null = null
+  const sleeper = new Sleeper()
+  const parts = await createComponents(opened, {
+    runAndWakeLoop: (what) => sleeper.runAndWakeLoop(what),
+    onFramesReceived: () => running?.publishServingState(),
+    onRemovedFromCluster: (message) => running?.onRemovedFromCluster(message),
+    onRejectedAsCopy: (message) => running?.onRejectedAsCopy(message),
+  })
+  running = new MainLoop(parts, sleeper)
+  if (parts.network !== null) routeNetworkEvents(parts, parts.network)
+  await running.run(port)
+}
+
+class MainLoop implements MainLoopState {
+  private readonly components: ReplicaComponents
+  private readonly sleeper: Sleeper
+  readonly loopStats = { totalSyncMs: 0 }
+  private readonly backups: BackupStreams
+  private readonly shutdown: ReplicaShutdown
+  private readonly shardRoutes: ShardRoutes
+  private shardController: ReturnType<typeof createShardController> = null
+  diskError = ''
+  /** The reason why this replica was removed from the cluster, or '' while it is a member. */
+  removalReason = ''
+  /** The reason why another member rejects this process as a stale or duplicate copy, or ''. */
+  private copyRejectionReason = ''
+  private hasEmittedServingEvent = false
+  /** The cluster version stored in the data directory's identity record. */
+  private storedClusterVersion: number
+  private releasedIndexBytes = MIN_MEMORY_RELEASE_BYTES - 1
+  private commitTimeoutCheck: NodeJS.Timeout | undefined
+  private nextUpkeepAtMs = Number.NEGATIVE_INFINITY
+
+  constructor(parts: ReplicaComponents, sleeper: Sleeper) {
+    this.components = parts
+    this.storedClusterVersion = parts.identity.version
+    this.sleeper = sleeper
+    this.shardRoutes = new ShardRoutes(parts.swarmTable)
+    this.backups = new BackupStreams(parts)
+    this.shutdown = new ReplicaShutdown(parts, this.backups)
+  }
+
+  async run(port: MessagePort): Promise<void> {
+    const { components, shutdown, backups } = this
+    const { member, log, emitToMainThread, swarmTable, incarnations, changeFeed, servingState } = components
+    const commands = createCommands(components, backups, shutdown, this)
+    // thread.ts handles updates of keys and addresses, because they can arrive before there is a member.
+    port.on('message', (command: ReplicaCommand) => {
+      this.sleeper.runAndWakeLoop(() => {
+        if (command.kind === 'call') runCommand(components, commands, command)
+        if (command.kind === 'stop') shutdown.beginShutdown(command)
+      })
+      if (shutdown.isShuttingDown) this.publishServingState()
+    })
+    emitToMainThread({ kind: 'open', store: swarmTable.buffers })
+    const flushing = setInterval(() => this.flushLogAndReleaseMemory(), LOG_FLUSH_INTERVAL_MS)
+    this.shardController = createShardController(components, shutdown)
+    await runEventLoop(
+      {
+        member,
+        log,
+        now: monotonicMs,
+        beforeIteration: (nowMs) => this.beforeIteration(nowMs),
+        publishMemberState: () => this.publishServingState(),
+        waitForWork: () =>
+          this.sleeper.sleep(
+            changeFeed,
+            servingState,
+            (nowMs) => this.nextWakeupAtMs(nowMs),
+            (nowMs) => member.isAwaitingEarlierCommit(nowMs),
+          ),
+        pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
+        onWriteError: (error) => {
+          this.diskError = error?.message ?? ''
+        },
+        shouldExit: () => shutdown.advance(),
+      },
+      this.loopStats,
+    ).catch((error: unknown) => this.onLoopError(error))
+    clearInterval(flushing)
+    clearTimeout(this.commitTimeoutCheck)
+    // Persist the records of the other members' latest process starts, so that an old copy of a data
+    // directory is still detected after a full cluster restart.
+    await incarnations.save(log)
+    await shutdown.finishShutdown()
+    port.close()
+  }
+
+  /**
+   * Rethrows a loop error. If the cluster rejected this process as a stale or duplicate copy, persists that
+   * first, so that later starts from this data directory fail too.
+   */
+  private async onLoopError(error: unknown): Promise<never> {
+    const { servingState, incarnations, log } = this.components
+    if (error instanceof IncarnationRejected) {
+      servingState.setState(STOPPING)
+      incarnations.markRejected(error.message)
+      await incarnations.save(log)
+    }
+    throw error
+  }
+
+  onRejectedAsCopy(message: string): void {
+    if (message === this.copyRejectionReason) return
+    this.copyRejectionReason = message
+    this.components.emitToMainThread({ kind: 'incarnationRejected', message })
+  }
+
+  onRemovedFromCluster(message: string): void {
+    if (this.removalReason !== '') return
+    this.removalReason = message
+    this.components.member.markRemovedFromCluster(monotonicMs())
+    this.components.emitToMainThread({ kind: 'removed', message })
+    this.publishServingState()
+  }
+
+  /** Advances snapshot transfers, status reports and automatic membership changes between loop iterations. */
+  private beforeIteration(nowMs: number): void {
+    const { snapshotTransfers, membershipController, statusReports, member, incarnations, log } =
+      this.components
+    this.scheduleCommitTimeoutCheck()
+    if (snapshotTransfers === null) return
+    this.components.network?.reportAddressChanges()
+    if (snapshotTransfers.nextDueMs() <= nowMs) snapshotTransfers.startAndExpireTransfers(nowMs)
+    if (nowMs < this.nextUpkeepAtMs) return
+    this.nextUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
+    this.components.network?.checkForAddressChanges()
+    void this.components.network?.findLostMembers(nowMs)
+    this.components.webSocketRelay.reportReachableMembers()
+    // Report a member's restart at once, so that all members can detect an old copy of its data directory.
+    statusReports.send(nowMs, incarnations.saveUrgency === 'now')
+    void incarnations.save(log)
+    if (!member.replica.isLeader) return
+    // If reelected while draining, transfer leadership again.
+    if (statusReports.draining && !member.isTransferringLeadership)
+      void transferLeadershipForDrain(this.components)
+    if (membershipController.nextDueMs <= nowMs)
+      void membershipController.reconcileIfDue(nowMs).catch(() => {})
+  }
+
+  /**
+   * Schedules the check for changes that were not committed in time, and the shard controller's tick. It
+   * repeats, because it must also run while the loop waits for the disk, and pauses only while a standalone
+   * replica sleeps.
+   */
+  private scheduleCommitTimeoutCheck(): void {
+    this.commitTimeoutCheck ??= setTimeout(() => {
+      this.commitTimeoutCheck = undefined
+      this.components.member.timeOutWaitingChanges(monotonicMs())
+      this.shardController?.tick()
+      if (this.components.network !== null || !this.sleeper.isSleeping) this.scheduleCommitTimeoutCheck()
+    }, COMMIT_TIMEOUT_CHECK_INTERVAL_MS)
+  }
+
+  private nextWakeupAtMs(nowMs: number): number {
+    const { member, snapshotTransfers } = this.components
+    return Math.min(
+      // A standalone leader sends no heartbeats, so it needs no Raft ticks.
+      member.nextDueMs(nowMs, this.components.network !== null || this.shutdown.isShuttingDown),
+      snapshotTransfers?.nextDueMs() ?? Number.POSITIVE_INFINITY,
+      this.shutdown.deadlineMs,
+    )
+  }
+
+  /** Writes the lease and serving state that front ends check before responding. */
+  publishServingState(): void {
+    const { servingState, member, isBootstrapped, emitToMainThread } = this.components
+    servingState.setLeadershipPeriod(member.leaseTracker.tenure.leadingSinceMs, member.leaseUntilMs)
+    servingState.setLeaseUntil(member.leaseUntilMs)
+    const full = member.lacksWritableMajority || this.diskError !== ''
+    if (servingState.diskFull !== full) servingState.setDiskFull(full)
+    const serving =
+      isBootstrapped() &&
+      this.shardRoutes.unavailableReason === '' &&
+      !this.shutdown.isShuttingDown &&
+      member.canServeReads(monotonicMs())
+    if (!serving) {
+      if (servingState.state === SERVING) servingState.setState(WAITING_FOR_LEADER_OR_LEASE)
+      return
+    }
+    if (servingState.state !== STOPPING && servingState.state !== SERVING) servingState.setState(SERVING)
+    if (!this.hasEmittedServingEvent) emitToMainThread({ kind: 'serving' })
+    this.hasEmittedServingEvent = true
+  }
+
+  /**
+   * Returns to the OS the memory that the swarm table's index no longer uses after growing. This must run on
+   * this thread, which is the table's only writer.
+   */
+  private async releaseUnusedIndexMemory(): Promise<void> {
+    const { swarmTable } = this.components
+    if (retiredIndexMemory(swarmTable).byteLength <= this.releasedIndexBytes) return
+    const native = await import('../threads/release-memory.ts').catch(() => null)
+    const zeros = retiredIndexMemory(swarmTable)
+    this.releasedIndexBytes = zeros.byteLength
+    native?.releaseZeroPages(zeros)
+  }
+
+  private flushLogAndReleaseMemory(): void {
+    const { log, swarmTable, identity } = this.components
+    void this.releaseUnusedIndexMemory()
+    if (log.writeFailure !== null) return
+    void log.flush().catch(() => {})
+    if (swarmTable.clusterVersion <= this.storedClusterVersion) return
+    // Record the new cluster version, so that older program versions reject this data directory.
+    this.storedClusterVersion = swarmTable.clusterVersion
+    void log.setIdentity(encodeIdentity({ ...identity, version: swarmTable.clusterVersion })).catch(() => {
+      this.storedClusterVersion = 0
+    })
+  }
+}

@@ -1,0 +1,340 @@
+// A replica's connection to the other replicas: the replica port, authentication, queries from joining
+// replicas, snapshot streams and address changes. It is created before the member, because bootstrap needs
+// it, and serves the member afterwards. Membership decisions are made elsewhere.
+
+import { randomBytes } from 'node:crypto'
+import {
+  type AdvertisedAddress,
+  AdvertisedAddresses,
+  type IncarnationState,
+} from '../replica/directory/advertised-addresses.ts'
+import { type Directory, memberDisplayName, parseMemberAddress } from '../replica/directory/directory.ts'
+import {
+  queryIdentity,
+  queryReplica,
+  type ReplicaQueryOptions,
+} from '../replica/membership/bootstrap/probe.ts'
+import { MembersNotInDirectory } from '../replica/membership/unknown-members.ts'
+import type { Frame, RaftHeaderFields } from '../replica/transport/frames/frame.ts'
+import type { Hello, IncarnationInfo, Rejection } from '../replica/transport/frames/frame-body.ts'
+import {
+  APPENDS_CHANNEL,
+  type Channel,
+  type InjectedNetworkFault,
+  type LocalIdentity,
+  type Peer,
+  type ProcessWithSameMemberId,
+  type StreamBegin,
+  type StreamSink,
+  type TransportCallbacks,
+} from '../replica/transport/frames/types.ts'
+import type { NetworkKeys } from '../replica/transport/psk.ts'
+import { MAX_PEERS, TcpTransport } from '../replica/transport/tcp.ts'
+import { monotonicMs } from '../threads/state.ts'
+import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
+import type { ClusterOptions } from './messages.ts'
+
+/** Handles events from other replicas. A placeholder does so until this replica is a cluster member. */
+export type NetworkEventHandler = {
+  onFrame(frame: Frame): void
+  onReadFinished(): void
+  fillRaftHeaderFields(to: number, stamp: RaftHeaderFields): void
+  rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null
+  onMemberConnected(member: number): void
+  onMemberStarted(member: number): void
+  onRejectedByMember(member: number, rejection: Rejection): void
+  onStreamBegin(begin: StreamBegin): StreamSink | Rejection
+  onQuery(query: Uint8Array): Promise<Uint8Array>
+  /** Reports that a member, possibly this one, has changed its network address. */
+  onMemberAddressChanged?(message: string): void
+  /**
+   * Returns whether the process that advertised an address is the member's current one, unconfirmed or
+   * superseded.
+   */
+  incarnationState?(advertised: AdvertisedAddress): IncarnationState
+  /** Returns the leader's ID, or 0 if it is unknown. */
+  currentLeaderId?(): number
+  /** Returns true once the entries that were in the log at startup are applied. */
+  isLogReplayDone?(): boolean
+}
+
+/** Interval at which the addresses in the peers file are queried to find disconnected members. */
+const LOST_MEMBER_SEARCH_INTERVAL_MS = 5000
+
+const NOT_A_MEMBER_YET_REJECTION: Rejection = {
+  code: 'no cluster yet',
+  message: 'this replica is not a cluster member yet',
+}
+
+export class Network {
+  private readonly options: ClusterOptions
+  readonly networkKeys: NetworkKeys
+  private readonly seedAddresses: () => readonly string[]
+  private readonly initialIdentity: LocalIdentity
+  private clusterAndMemberId = { clusterId: '', id: 0 }
+  private handler: NetworkEventHandler
+  private localStartCount = 0
+  private hasUnreportedMoves = false
+  /** The last address change message reported for each member. */
+  private readonly lastMoveMessages = new Map<number, string>()
+  private readonly unknownMembers = new MembersNotInDirectory()
+  private readonly advertisedAddresses = new AdvertisedAddresses(
+    (advertised) => this.handler.incarnationState?.(advertised) ?? 'unconfirmed',
+  )
+  /** The members' changed addresses at the last check, serialized to detect changes. */
+  private lastChangedAddressesText = ''
+  private processStartNonce = ''
+  /** Addresses from the peers file at which members were found, by member ID. */
+  private readonly discoveredAddresses = new Map<number, string>()
+  private lastMemberSearchAtMs = Number.NEGATIVE_INFINITY
+  private membership: { readonly directory: Directory; readonly id: number } | null = null
+  readonly transport: TcpTransport
+
+  /**
+   * `networkKeys` and `seedAddresses` (`--peers-file`) are read on each use, so that updates take effect.
+   * `query` handles queries until there is a member.
+   */
+  constructor(
+    options: ClusterOptions,
+    networkKeys: NetworkKeys,
+    name: string,
+    clusterVersion: number,
+    query: (bytes: Uint8Array) => Promise<Uint8Array>,
+    seedAddresses: () => readonly string[],
+  ) {
+    this.options = options
+    this.seedAddresses = seedAddresses
+    this.networkKeys = networkKeys
+    this.initialIdentity = {
+      clusterId: '',
+      id: 0,
+      name,
+      address: options.address,
+      maxClusterVersion: clusterVersion,
+      incarnation: 0,
+    }
+    this.handler = {
+      onFrame: () => {},
+      onReadFinished: () => {},
+      fillRaftHeaderFields: () => {},
+      rejectionForHello: () => NOT_A_MEMBER_YET_REJECTION,
+      onMemberConnected: () => {},
+      onMemberStarted: () => {},
+      onRejectedByMember: () => {},
+      onStreamBegin: () => NOT_A_MEMBER_YET_REJECTION,
+      onQuery: query,
+    }
+    this.transport = new TcpTransport({
+      localIdentity: this.initialIdentity,
+      listen: { host: options.replicaHost, port: options.replicaPort },
+      networkKeys,
+      callbacks: this.createTransportCallbacks(),
+      now: monotonicMs,
+      random: () => randomBytes(4).readUInt32LE() / 2 ** 32,
+      keepaliveMs: options.keepaliveMs,
+      maxMissedKeepalives: MAX_MISSED_KEEPALIVES,
+    })
+  }
+
+  private createTransportCallbacks(): TransportCallbacks {
+    return {
+      onFrame: (frame) => this.handler.onFrame(frame),
+      onReadFinished: () => this.handler.onReadFinished(),
+      fillRaftHeaderFields: (_group, to, stamp) => this.handler.fillRaftHeaderFields(to, stamp),
+      rejectionForHello: (hello, rival) => this.rejectionForHello(hello, rival),
+      onChannelUp: (member, channel: Channel) => {
+        if (channel === APPENDS_CHANNEL) this.handler.onMemberConnected(member)
+      },
+      onChannelDown: () => {},
+      onMemberStarted: (member) => this.handler.onMemberStarted(member),
+      onRejectedByMember: (member, rejection) => this.handler.onRejectedByMember(member, rejection),
+      onConnectionStateChanged: () => {},
+      onIncomingRejected: () => {},
+      onStreamBegin: (begin) => this.handler.onStreamBegin(begin),
+      onQuery: (query) => this.handler.onQuery(query),
+    }
+  }
+
+  /** Routes all network events to `handler`, now that this replica is a cluster member. */
+  attachMember(
+    clusterId: string,
+    id: number,
+    incarnationInfo: IncarnationInfo,
+    handler: NetworkEventHandler,
+  ): void {
+    this.handler = handler
+    this.localStartCount = incarnationInfo.incarnation
+    this.processStartNonce = incarnationInfo.nonce
+    this.clusterAndMemberId = { clusterId, id }
+    this.transport.setLocalIdentity({
+      ...this.initialIdentity,
+      clusterId,
+      id,
+      incarnation: incarnationInfo.incarnation,
+      incarnationInfo,
+    })
+  }
+
+  /** Updates the replicas to connect to from the replicated list of members and their addresses. */
+  setMemberDirectory(directory: Directory, id: number): void {
+    const before = this.membership?.directory
+    this.membership = { directory, id }
+    if (before !== undefined && this.handler.isLogReplayDone?.() === true)
+      this.reportCommittedMoves(before, directory)
+    const { localStartCount, processStartNonce } = this
+    this.recordAdvertisedAddress({
+      id,
+      address: this.options.address,
+      incarnation: localStartCount,
+      nonce: processStartNonce,
+    })
+    this.updateTransportPeers()
+  }
+
+  /** Reports address changes that have been committed to the log. */
+  private reportCommittedMoves(before: Directory, now: Directory): void {
+    for (const { id, address } of now.members) {
+      const was = before.members.find((m) => m.id === id)?.address ?? address
+      if (was !== address)
+        this.handler.onMemberAddressChanged?.(
+          `the cluster recorded the new address ${address} for ${memberDisplayName(now, id)} (was ${was})`,
+        )
+    }
+  }
+
+  private updateTransportPeers(): void {
+    if (this.membership === null) return
+    const { directory, id } = this.membership
+    const moved = new Map(this.addressesToDial().map((m) => [m.id, m.address]))
+    const named = new Map(this.options.initialMembers.map((m) => [m.name, m.address]))
+    const peers = this.unknownMembers.peersToDial(directory, id).map((peer): Peer => {
+      const alternativeAddress = parseMemberAddress(
+        moved.get(peer.id) ?? this.discoveredAddresses.get(peer.id) ?? named.get(peer.name) ?? '',
+      )
+      return alternativeAddress === null ? peer : { ...peer, alternativeAddress }
+    })
+    this.transport.setPeers(peers.slice(0, MAX_PEERS))
+  }
+
+  /** Returns the members whose advertised or observed address differs from the one in the Raft log. */
+  changedMemberAddresses(): readonly AdvertisedAddress[] {
+    const { membership, handler } = this
+    return membership === null
+      ? []
+      : this.advertisedAddresses.changedAddressesToReport(
+          membership.directory,
+          handler.currentLeaderId?.() ?? 0,
+        )
+  }
+
+  private addressesToDial(): readonly AdvertisedAddress[] {
+    const { membership, handler } = this
+    return membership === null
+      ? []
+      : this.advertisedAddresses.addressesToDial(membership.directory, handler.currentLeaderId?.() ?? 0)
+  }
+
+  /** Records a member's address, as advertised by itself or observed by another member. */
+  recordAdvertisedAddress(advertised: AdvertisedAddress): void {
+    const { membership } = this
+    if (membership === null) return
+    this.advertisedAddresses.recordAddress(membership.directory, advertised)
+    this.checkForAddressChanges()
+  }
+
+  /**
+   * Checks for members with a changed address and dials them there. Also called periodically, because an
+   * address becomes usable when the leader confirms its sender or when the leader is lost.
+   */
+  checkForAddressChanges(): void {
+    const now = [this.changedMemberAddresses(), this.addressesToDial()]
+      .map((some) => some.map((m) => `${m.id} ${m.address}`).join())
+      .join(';')
+    if (now === this.lastChangedAddressesText) return
+    this.lastChangedAddressesText = now
+    this.hasUnreportedMoves = true
+    this.reportAddressChanges()
+    this.updateTransportPeers()
+  }
+
+  /** Looks for disconnected members by asking each address in the peers file for its identity. */
+  async findLostMembers(nowMs: number): Promise<void> {
+    if (
+      nowMs < this.lastMemberSearchAtMs + LOST_MEMBER_SEARCH_INTERVAL_MS ||
+      this.seedAddresses().length === 0
+    )
+      return
+    this.lastMemberSearchAtMs = nowMs
+    if (this.transport.status().every((peer) => peer.state === 'connected' || peer.state === 'cut')) return
+    const { clusterId, id: self } = this.clusterAndMemberId
+    const queryOptions = this.queryOptions()
+    const found = this.seedAddresses().map(async (address) => {
+      const to = parseMemberAddress(address)
+      if (to === null || address === this.options.address) return
+      const response = await queryIdentity(to, queryOptions)
+      if (response.kind === 'member' && response.clusterId === clusterId && response.id !== self)
+        this.discoveredAddresses.set(response.id, address)
+    })
+    await Promise.all(found)
+    if (found.length > 0) this.updateTransportPeers()
+  }
+
+  private queryOptions(): ReplicaQueryOptions {
+    return {
+      networkKeys: this.networkKeys,
+      now: monotonicMs,
+      name: this.initialIdentity.name,
+      onWrongKey: (address, key) => this.transport.recordWrongKey(address, key),
+    }
+  }
+
+  private rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null {
+    const rejection = this.handler.rejectionForHello(hello, rival)
+    const { membership } = this
+    if (rejection !== null || membership === null) return rejection
+    if (this.unknownMembers.recordConnection(membership.directory, hello)) this.updateTransportPeers()
+    const { from: id, address = '', incarnation, incarnationInfo } = hello
+    this.recordAdvertisedAddress({
+      id,
+      address,
+      incarnation,
+      seen: true,
+      ...(incarnationInfo === undefined ? {} : { nonce: incarnationInfo.nonce }),
+    })
+    return null
+  }
+
+  /**
+   * Reports the members whose address has changed, once the log has been replayed and the directory is
+   * current.
+   */
+  reportAddressChanges(): void {
+    const { membership } = this
+    if (!this.hasUnreportedMoves || membership === null || this.handler.isLogReplayDone?.() !== true) return
+    this.hasUnreportedMoves = false
+    for (const { id, address } of this.changedMemberAddresses()) {
+      const was = membership.directory.members.find((m) => m.id === id)!.address
+      const message = `${memberDisplayName(membership.directory, id)} moved to ${address}; its recorded address is still ${was || 'unknown'}`
+      if (this.lastMoveMessages.get(id) !== message) this.handler.onMemberAddressChanged?.(message)
+      this.lastMoveMessages.set(id, message)
+    }
+  }
+
+  /** A hash that identifies the active network key. */
+  get networkKeyFingerprint(): string {
+    return this.networkKeys.primary.identity.replace(/^skep-/, '')
+  }
+
+  /** Sends one query to the replica at `address` (`host:port`) and returns the response. */
+  queryReplicaAt(address: string, query: Uint8Array): Promise<Uint8Array> {
+    const to = parseMemberAddress(address)
+    if (to === null)
+      return Promise.reject(new Error(`invalid replica address "${address}": expected host:port`))
+    return queryReplica(to, query, this.queryOptions())
+  }
+
+  /** Injects a network fault. Returns false if the member is unknown or fault injection is disabled. */
+  injectFault(member: number, fault: InjectedNetworkFault | null): boolean {
+    return this.options.allowFaults && this.transport.setFault(member, fault)
+  }
+}

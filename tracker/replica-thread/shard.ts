@@ -1,0 +1,44 @@
+// Connects the shard controller (tracker/shard/control/) to this replica's log, members and network.
+
+import { randomBytes } from 'node:crypto'
+import { setImmediate, setTimeout } from 'node:timers/promises'
+import { ShardController } from '../shard/control/controller.ts'
+import { sendCallsOver, serveCallsOver } from '../shard/control/encoding.ts'
+import { toWords } from '../swarm/slots/commands.ts'
+import { monotonicMs } from '../threads/state.ts'
+import { proposeEntry } from './commands.ts'
+import type { ReplicaComponents } from './components.ts'
+import type { ReplicaShutdown } from './shutdown.ts'
+
+/** Announces per second for one torrent at which its shard should get a read replica. */
+const HOT_TORRENT_RATE = 20_000
+
+/** Returns the controller, which already serves calls, or null for a standalone replica. */
+export function createShardController(
+  components: ReplicaComponents,
+  shutdown: ReplicaShutdown,
+): ShardController | null {
+  const { options, member, shardNetwork, membersMachine, mainLoopCallbacks } = components
+  if (shardNetwork === null) return null
+  const members = () => membersMachine.directory.members
+  const controller = new ShardController({
+    table: components.swarmMachine.tableWriter,
+    name: options.name,
+    controlAddress: options.controlAddress ?? '',
+    joinAddresses: options.cluster?.shardJoin ?? [],
+    hotTorrentRate: HOT_TORRENT_RATE,
+    leaderTerm: () => (member.replica.isLeader && !shutdown.isShuttingDown ? member.term : 0),
+    leaderAddress: () => members().find(({ id }) => id === member.replica.status.leader)?.address ?? '',
+    memberAddresses: () => members().map(({ address }) => address),
+    propose: async (entry) =>
+      (await mainLoopCallbacks.runAndWakeLoop(() => proposeEntry(components, shutdown, entry))) ===
+      'committed',
+    call: sendCallsOver(shardNetwork.channels),
+    nowMs: monotonicMs,
+    pause: (ms) => (ms === 0 ? setImmediate() : setTimeout(ms, undefined, { ref: false })),
+    randomKey: () => [...toWords(randomBytes(16))],
+    log: (level, message) => components.emitToMainThread({ kind: level, message }),
+  })
+  serveCallsOver(shardNetwork.channels, (call, payload) => controller.handleCall(call, payload))
+  return controller
+}

@@ -1,0 +1,203 @@
+// Collects a replica's status, and its view of the other members, as plain data. Callers format it for
+// display.
+
+import type { EventLoopStats } from '../replica/event-loop.ts'
+import { nextVersionUpgrade, type VersionUpgrade } from '../replica/membership/cluster-version.ts'
+import { numberTakenMessage } from '../replica/membership/renumber.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
+import { monotonicMs, SERVING } from '../threads/state.ts'
+import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
+import type { ReplicaComponents } from './components.ts'
+
+/** The part of a replica's status that its main loop keeps. */
+export type MainLoopState = {
+  readonly diskError: string
+  /** The reason why this replica was removed from the cluster, or '' while it is a member. */
+  readonly removalReason: string
+  readonly loopStats: EventLoopStats
+}
+
+export type ReplicaStatus = ReturnType<typeof collectReplicaStatus>
+export type MemberStatus = ReplicaStatus['members'][number]
+
+export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLoopState) => {
+  const { options, log, identity, member, servingState, membershipController, changeFeed } = parts
+  const { diskError, removalReason, loopStats } = loopState
+  const { replica } = member
+  const nowMs = monotonicMs()
+  const isJointConfiguration = replica.confState.votersOutgoing.length > 0
+  return {
+    id: identity.memberId,
+    name: identity.name,
+    clusterId: identity.clusterId,
+    role: replica.status.role,
+    term: replica.status.term,
+    /** The leader's member ID, or 0 if it is unknown. */
+    leaderId: replica.status.leader,
+    members: memberStatusesOf(parts, diskError, nowMs),
+    clusterVersion: parts.swarmTable.clusterVersion,
+    nextClusterVersionUpgrade: nextClusterVersionUpgrade(parts, nowMs),
+    isJointConfiguration,
+    /** True while a membership change is in progress, either joint or requested on this replica. */
+    isMembershipChanging: isJointConfiguration || membershipController.isMembershipChanging,
+    draining: parts.statusReports.draining,
+    removalReason,
+    snapshotTransfers: parts.snapshotTransfers?.status(nowMs) ?? [],
+    membersWithNewAddress: (parts.network?.changedMemberAddresses() ?? []).map(({ id, address }) => ({
+      name: parts.roster.nameOf(id),
+      address,
+    })),
+    shortIdConflictMessage: describeShortIdConflict(parts),
+    /** A hash that identifies the active network key, or '' for a standalone replica. */
+    networkKeyFingerprint: parts.network?.networkKeyFingerprint ?? '',
+    rejectedConnections: parts.network?.transport.rejectedConnections ?? [],
+    copiedDataDirRejectionCount: parts.incarnations.rejectedConnectionCount,
+    lastCopyRejectionReason: parts.incarnations.lastRejectionReason,
+    /** What the next membership change is waiting for, or '' if nothing. */
+    membershipPendingReason: membershipController.pendingReason,
+    commitIndex: replica.status.commit,
+    appliedIndex: replica.appliedIndex,
+    lastIndex: log.lastIndex,
+    logBytes: log.bytes,
+    snapshotIndex: log.snapshot?.index ?? 0,
+    isTakingSnapshot: replica.snapshots.snapshotInProgress !== null,
+    snapshotsTaken: replica.snapshots.snapshotsTakenCount,
+    diskFull: servingState.diskFull,
+    /** The current write error or the error of the last snapshot, or '' if there is none. */
+    diskError: diskError || (replica.snapshots.lastError?.message ?? ''),
+    /** True while the replica holds a lease and serves announces. */
+    serving: servingState.state === SERVING && member.canServeReads(nowMs),
+    isRejectingWrites: member.lacksWritableMajority,
+    busyLoopIterationCount: replica.processedReadyCount,
+    logSyncCount: replica.logWriteCount,
+    totalLogSyncSeconds: loopStats.totalSyncMs / 1000,
+    committedBatchCount: changeFeed.committedBatchCount,
+    commitLatencySumMs: changeFeed.commitLatencySumMs,
+    batchedChangeCount: changeFeed.batchedChangeCount,
+    incarnation: parts.incarnation,
+    /** The cluster's replicated clock in milliseconds, which log entries advance. */
+    clusterTimeMs: parts.swarmMachine.timeMs,
+    consistency: options.consistency ?? 'committed',
+  }
+}
+
+/** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
+const describeShortIdConflict = ({
+  options,
+  identity,
+  membersMachine,
+  roster,
+}: ReplicaComponents): string => {
+  const number = roster.shortIdOf(identity.memberId)
+  const desired = options.id ?? 0
+  if (desired === 0 || desired === number) return ''
+  const holder = membersMachine.directory.members.find((m) => roster.shortIdOf(m.id) === desired)
+  return holder === undefined
+    ? ''
+    : `${numberTakenMessage(desired, holder.name, identity.name)}; until then this replica keeps ID ${number}`
+}
+
+const nextClusterVersionUpgrade = (
+  { swarmTable, member, membersMachine, statusReports, identity, keepaliveMs }: ReplicaComponents,
+  nowMs: number,
+): VersionUpgrade => {
+  const { peers } = member
+  const others = member.otherMemberIds.map((id) => {
+    const peerState = peers.contactOf(id)
+    const msSinceContact = peerState === null ? null : nowMs - peerState.lastContactAtMs
+    return {
+      id,
+      maxSupportedVersion: peers.maxClusterVersionOf(id),
+      agreedUpgradeVersion: statusReports.reportOf(id)?.agreedUpgradeVersion ?? 0,
+      msSinceContact,
+    }
+  })
+  const own = {
+    maxSupportedVersion: MAX_CLUSTER_VERSION,
+    agreedUpgradeVersion: statusReports.reportOf(identity.memberId)?.agreedUpgradeVersion ?? 0,
+  }
+  return nextVersionUpgrade(
+    swarmTable.clusterVersion,
+    own,
+    others,
+    membersMachine.directory,
+    keepaliveMs * MAX_MISSED_KEEPALIVES,
+  )
+}
+
+const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: number) => {
+  const { identity, network, statusReports, roster, membersMachine } = parts
+  const { replica, peers } = parts.member
+  const { voters, votersOutgoing, learners, learnersNext } = replica.confState
+  const { status } = replica
+  const progress = new Map(replica.progress().map((p) => [p.id, p]))
+  const connections = new Map(network?.transport.status().map((w) => [w.id, w]) ?? [])
+  return [...new Set([...voters, ...votersOutgoing, ...learners, ...learnersNext])].map((id) => {
+    const isLocalReplica = id === identity.memberId
+    const peerState = peers.contactOf(id)
+    const report = statusReports.reportOf(id)
+    const connection = connections.get(id)
+    const known = progress.get(id)
+    const matchIndex = isLocalReplica ? status.lastIndex : (known?.match ?? null)
+    return {
+      id,
+      name: roster.nameOf(id),
+      /** The member number shown to users (`--id`), or 0 if it is not known yet. */
+      shortMemberId: roster.shortIdOf(id),
+      address: membersMachine.directory.members.find((m) => m.id === id)?.address ?? '',
+      isVoter: voters.includes(id) || votersOutgoing.includes(id),
+      isLocalReplica,
+      /**
+       * The member's Raft match index, or null if it is unknown, as it is on a follower for other members.
+       */
+      matchIndex,
+      lagInLogEntries: matchIndex === null ? null : Math.max(0, status.lastIndex - matchIndex),
+      /** Time since the last frame from the member, or null if none has arrived. */
+      msSinceContact: isLocalReplica ? 0 : peerState === null ? null : nowMs - peerState.lastContactAtMs,
+      /** True if the member reports that its disk writes fail. */
+      diskFailing: isLocalReplica ? diskError !== '' : (peerState?.diskFailing ?? false),
+      /** The highest cluster version that the member supports, or 0 if it is unknown. */
+      clusterVersion: isLocalReplica ? MAX_CLUSTER_VERSION : (connection?.maxClusterVersion ?? 0),
+      /**
+       * The member's start count (incarnation) that this replica accepts as current, or 0 for none.
+       */
+      incarnation: isLocalReplica
+        ? parts.incarnation
+        : (parts.incarnations.knownIncarnationOf(id)?.incarnation ?? 0),
+      /**
+       * The applied index in the member's last status report (about a second old), or null before its first.
+       */
+      appliedIndex: report?.applied ?? null,
+      softwareVersion: report?.version ?? '',
+      diskUsageBytes: report?.diskBytes ?? null,
+      controlAddress: report?.control ?? '',
+      draining: report?.draining ?? false,
+      /** ID of the voter with the same name that this learner replaces, or 0 for none. */
+      replacedVoterId: replacedVoterOf(parts, id),
+      /** Connection state: connected, connecting, dialing, refused or cut. '' for this replica itself. */
+      connectionState: isLocalReplica ? '' : (connection?.state ?? ''),
+      connectionDetail: connection?.detail ?? '',
+      rttMs: connection?.rttMs ?? null,
+      sentBytes: connection?.sentBytes ?? 0,
+      receivedBytes: connection?.receivedBytes ?? 0,
+    }
+  })
+}
+
+/**
+ * Returns the voter with the same name as learner `id`, or 0 if there is none. A joint configuration change
+ * swaps the two once the learner has caught up.
+ */
+const replacedVoterOf = (
+  { member, membersMachine: { directory } }: ReplicaComponents,
+  id: number,
+): number => {
+  const { confState } = member.replica
+  const { members } = directory
+  if (confState.voters.includes(id)) return 0
+  const name = members.find((m) => m.id === id)?.name ?? ''
+  return (
+    members.find((m) => m.id !== id && m.name === name && name !== '' && confState.voters.includes(m.id))
+      ?.id ?? 0
+  )
+}

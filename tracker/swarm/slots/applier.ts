@@ -1,0 +1,167 @@
+// The part of the state machine that applies shard entries (commands.ts). It decides which slots a shard
+// serves. Every command checks its own preconditions and is otherwise ignored, so entries may be repeated,
+// delayed or proposed by a former leader.
+//
+// A migration takes these entries, and only the source's log decides its outcome:
+//   source   freeze     stops serving the slots
+//   target   import...  stores their data without serving it
+//   source   release    makes the target their owner in a new epoch, or `abort` serves them again
+//   target   merge      learns the new epoch, from any shard, and serves the slots
+
+import type { TableWriter } from '../../swarm/peers/table.ts'
+import * as layout from '../../swarm/table/layout.ts'
+import type { HandOverCommand, ImportCommand, MergeCommand, ShardCommand } from './commands.ts'
+import { applyConfigCommand } from './config.ts'
+import { applyHandOver } from './hand-over.ts'
+import { ALL_SLOTS } from './ring/ring.ts'
+import { EPOCH_SHIFT, FROZEN_FLAG, type ShardRoutes } from './ring/routes.ts'
+import { findShard, isCurrentShard, type Migration } from './ring/topology.ts'
+import { importChunk, purgeRecords } from './slot-data.ts'
+
+const { CTRL_SLOTS_OFFSET, CTRL_SHARD_STATE_OFFSET, CTRL_SHARD_SEQLOCK_OFFSET } = layout
+
+/** Maximum size of a topology as JSON. The rest of the space is for the other parts of a shard's state. */
+export const MAX_TOPOLOGY_BYTES = (CTRL_SHARD_SEQLOCK_OFFSET - CTRL_SHARD_STATE_OFFSET) * 4 - 8192
+
+export class ShardApplier {
+  private readonly table: TableWriter
+  private readonly routes: ShardRoutes
+  private readonly controlWords: Int32Array
+
+  constructor(table: TableWriter, routes: ShardRoutes) {
+    this.table = table
+    this.routes = routes
+    this.controlWords = table.store.controlWords
+  }
+
+  /** Makes a newly bootstrapped cluster a shard that owns no slots. */
+  bootstrapAsShard(shard: number): void {
+    this.controlWords[layout.CTRL_LOCAL_SHARD_OFFSET] = shard
+    this.controlWords[layout.CTRL_IS_SHARDED_OFFSET] = 1
+  }
+
+  apply(command: ShardCommand, payload: Int32Array): void {
+    if (command.action === 'merge') this.merge(command, payload)
+    else if (this.routes.topology() === null) return
+    else if (command.action === 'freeze') this.freeze(command.migration)
+    else if (command.action === 'release') this.finishOutgoing(command.attempt, true)
+    else if (command.action === 'abort') this.finishOutgoing(command.attempt, false)
+    else if (command.action === 'import') this.import(command, payload)
+    else if (command.action === 'purge') this.purge()
+    else if (command.action === 'hand over') this.handOver(command, payload)
+    else applyConfigCommand(this.table, command, payload)
+  }
+
+  private merge(news: MergeCommand, slots: Int32Array): void {
+    const { routes, controlWords: c } = this
+    const { store } = this.table
+    const state = routes.state()
+    const topology =
+      (news.topology?.version ?? 0) > (state.topology?.version ?? 0) ? news.topology! : state.topology
+    const self = findShard(topology, routes.localShard)
+    const isMember = self?.clusterId === store.clusterId && self.phase !== 'removed'
+    if (!isMember && state.topology === null) return
+    if ((news.sharedTimeMs ?? 0) > store.sharedTimeMs)
+      store.controlAsFloat64[layout.CTRL_SHARED_CLOCK_LEAD_OFFSET / 2] = news.sharedTimeMs! - store.timeMs
+    routes.update(() => {
+      let hasLostSlots = false
+      // The slots of a later shard with the same number are not this shard's.
+      if (!isMember) for (const slot of ALL_SLOTS) Atomics.or(c, CTRL_SLOTS_OFFSET + slot, FROZEN_FLAG)
+      for (let i = 0; isMember && i < slots.length; i += 2) {
+        const [slot, word] = [slots[i]!, slots[i + 1]!]
+        if (word >> EPOCH_SHIFT <= c[CTRL_SLOTS_OFFSET + slot]! >> EPOCH_SHIFT) continue
+        hasLostSlots ||= routes.ownerOf(slot) === routes.localShard
+        Atomics.store(c, CTRL_SLOTS_OFFSET + slot, word)
+      }
+      const { incoming } = state
+      const isImportOver =
+        incoming !== null &&
+        (isSameAttempt(incoming, news.finishedImport) ||
+          !isCurrentShard(topology, incoming.from, incoming.fromSerial))
+      const hasLeftovers = isImportOver && !incoming.slots.every((slot) => routes.serves(slot))
+      return {
+        ...state,
+        topology,
+        isRemoved: !isMember,
+        incoming: isImportOver ? null : incoming,
+        outgoing: isMember ? state.outgoing : null,
+        purgeCursor: hasLostSlots || hasLeftovers ? 0 : state.purgeCursor,
+      }
+    })
+    if (routes.isSharded) return
+    c[layout.CTRL_CONFIG_VERSION_OFFSET] = 1
+    Atomics.store(c, layout.CTRL_IS_SHARDED_OFFSET, 1)
+  }
+
+  private freeze(migration: Migration): void {
+    const state = this.routes.state()
+    if (state.outgoing !== null || migration.attempt !== state.lastAttempt + 1) return
+    if (!migration.slots.every((slot) => this.routes.serves(slot))) return
+    this.routes.update(() => {
+      for (const slot of migration.slots) Atomics.or(this.controlWords, CTRL_SLOTS_OFFSET + slot, FROZEN_FLAG)
+      return { ...state, outgoing: migration, lastAttempt: migration.attempt }
+    })
+  }
+
+  private finishOutgoing(attempt: number, isReleased: boolean): void {
+    const { controlWords: c } = this
+    const state = this.routes.state()
+    const { outgoing } = state
+    if (outgoing?.attempt !== attempt) return
+    // A target that was removed by force in the meantime must not get the slots.
+    const movesSlots = isReleased && isCurrentShard(state.topology, outgoing.to, outgoing.toSerial)
+    this.routes.update(() => {
+      for (const slot of outgoing.slots) {
+        const word = c[CTRL_SLOTS_OFFSET + slot]!
+        const released = (((word >> EPOCH_SHIFT) + 1) << EPOCH_SHIFT) | outgoing.to
+        Atomics.store(c, CTRL_SLOTS_OFFSET + slot, movesSlots ? released : word & ~FROZEN_FLAG)
+      }
+      return { ...state, outgoing: null, purgeCursor: movesSlots ? 0 : state.purgeCursor }
+    })
+  }
+
+  private import({ migration, index, kind, configVersion }: ImportCommand, payload: Int32Array): void {
+    const state = this.routes.state()
+    const canBegin = importBlocker(this.routes, configVersion, migration.slots) === ''
+    const incoming = state.incoming ?? (canBegin ? { ...migration, chunks: 0, isOverCapacity: false } : null)
+    if (incoming === null || !isSameAttempt(incoming, migration)) return
+    if (incoming.chunks !== index || incoming.isOverCapacity) return
+    const isOverCapacity = !importChunk(this.table, kind, payload)
+    this.routes.update(() => ({ ...state, incoming: { ...incoming, chunks: index + 1, isOverCapacity } }))
+  }
+
+  private purge(): void {
+    const { routes } = this
+    const state = routes.state()
+    if (state.purgeCursor === null) return
+    const importing = new Set(state.incoming?.slots)
+    const isForeign = (slot: number): boolean =>
+      routes.ownerOf(slot) !== routes.localShard && !importing.has(slot)
+    const purgeCursor = purgeRecords(this.table, state.purgeCursor, (words, at) =>
+      isForeign(routes.slotOf(words, at)),
+    )
+    this.routes.update(() => ({ ...state, purgeCursor }))
+  }
+
+  private handOver(command: HandOverCommand, payload: Int32Array): void {
+    const state = this.routes.state()
+    const retiring = state.topology!.shards.filter(({ phase }) => phase === 'retiring')
+    const positions = Object.fromEntries(retiring.map(({ serial }) => [serial, state.handOvers[serial] ?? 0]))
+    if (positions[command.serial] !== command.from) return
+    applyHandOver(this.table.store, command, payload)
+    this.routes.update(() => ({ ...state, handOvers: { ...positions, [command.serial]: command.to } }))
+  }
+}
+
+export const isSameAttempt = (a: Migration, b: MergeCommand['finishedImport']): boolean =>
+  a.fromSerial === b?.fromSerial && a.attempt === b.attempt
+
+/** Returns why this shard cannot begin to import slots now, or '' if it can. */
+export function importBlocker(routes: ShardRoutes, configVersion: number, slots: readonly number[]): string {
+  const { topology, incoming, purgeCursor } = routes.state()
+  if (findShard(topology, routes.localShard)?.phase !== 'active') return 'it is not active'
+  if (incoming !== null) return 'it is importing other slots'
+  if (purgeCursor !== null) return 'it is deleting the data of moved slots'
+  if (routes.configVersion < configVersion) return 'it does not have the current configuration yet'
+  return slots.some((slot) => routes.ownerOf(slot) === routes.localShard) ? 'it already owns the slots' : ''
+}

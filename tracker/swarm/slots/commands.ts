@@ -1,0 +1,81 @@
+// The log entries that change a shard's state. Such an entry is a JSON entry
+// (tracker/swarm/entries/entry.ts) that is followed by a payload of 32-bit words.
+
+import {
+  decodeJsonEntry,
+  jsonEntry,
+  LOG_ENTRY_HEADER_WORDS,
+  SHARD_ENTRY_KIND,
+} from '../../swarm/entries/entry.ts'
+import type { Migration, Topology } from './ring/topology.ts'
+
+export const NO_PAYLOAD = new Int32Array(0)
+
+/** What a shard has learned from another, or what the coordinator has decided. Stale parts are ignored. */
+export type MergeCommand = {
+  readonly action: 'merge'
+  readonly topology?: Topology
+  /** A migration to this shard whose slots the source has released by now, or never will. */
+  readonly finishedImport?: Pick<Migration, 'fromSerial' | 'attempt'>
+  /** Another shard's clock for connection IDs. */
+  readonly sharedTimeMs?: number
+}
+
+/** What the payload of an imported chunk holds (slot-data.ts). */
+export type ChunkKind = 'swarms' | 'accounts' | 'sessions'
+
+export type ImportCommand = {
+  readonly action: 'import'
+  readonly migration: Migration
+  /** The number of the chunk, from 0. */
+  readonly index: number
+  readonly kind: ChunkKind
+  /**
+   * The source's configuration version. The target needs it to know the passkeys of the imported accounts.
+   */
+  readonly configVersion: number
+}
+
+/** A part of shard 0's configuration at `version` (config.ts). */
+export type ConfigCommand = { readonly version: number } & (
+  | { readonly action: 'credentials' }
+  | { readonly action: 'hybrids'; readonly page: number }
+  | { readonly action: 'config'; readonly controlWords: readonly (readonly number[])[] }
+)
+
+/** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
+export type HandOverCommand = {
+  readonly action: 'hand over'
+  readonly serial: number
+  readonly from: number
+  readonly to: number
+}
+
+export type ShardCommand =
+  /** Its payload is pairs of a slot and the slot's word (tracker/swarm/slots/ring/routes.ts). */
+  | MergeCommand
+  | { readonly action: 'freeze'; readonly migration: Migration }
+  /** Gives the frozen slots to the target. This is the point from which a migration cannot be undone. */
+  | { readonly action: 'release'; readonly attempt: number }
+  | { readonly action: 'abort'; readonly attempt: number }
+  /** Deletes the next part of the data of slots that the shard does not own. */
+  | { readonly action: 'purge' }
+  | ImportCommand
+  | ConfigCommand
+  | HandOverCommand
+
+export const shardEntry = (command: ShardCommand, payload: Int32Array = NO_PAYLOAD): Uint8Array =>
+  Buffer.concat([
+    jsonEntry(SHARD_ENTRY_KIND, 0, command),
+    new Uint8Array(payload.buffer, payload.byteOffset, payload.byteLength),
+  ])
+
+/** Returns an entry's command and a view of its payload. */
+export const decodeShardEntry = (words: Int32Array): [ShardCommand, Int32Array] => [
+  decodeJsonEntry(words) as ShardCommand,
+  words.subarray(LOG_ENTRY_HEADER_WORDS + Math.ceil(words[3]! / 4)),
+]
+
+/** Returns a copy of `bytes` as words. */
+export const toWords = (bytes: Uint8Array): Int32Array =>
+  new Int32Array(new Uint8Array(bytes).buffer, 0, bytes.length >>> 2)
