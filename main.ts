@@ -30,7 +30,7 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'agent',
     'Download and seed torrents: run an agent, or control a running one.',
-    async () => (await import('./agent/entry/command.ts')).agentCommand,
+    async () => (await import('./agent/commands/main.ts')).agentCommand,
   ],
   [
     'multicast',
@@ -93,7 +93,7 @@ async function completions(args: string[]): Promise<number> {
   const { OPTION_TABLE } = await import('./tracker/config/table.ts')
   const { ctlShellCompletions } = await import('./tracker/commands/ctl/main.ts')
   const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
-  const { AGENT_FLAG_NAMES } = await import('./agent/options.ts')
+  const { AGENT_FLAG_NAMES } = await import('./agent/startup/options.ts')
   const { PUBLISH_SHELL_COMPLETIONS } = await import('./tracker/commands/publish.ts')
   const { startCommandExtraFlags } = await import('./tracker/commands/start/flags.ts')
   const { SWARMS_SHELL_COMPLETIONS } = await import('./tracker/commands/swarms/main.ts')

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { AGENT_OPTION_TABLE as AGENT } from '@skep/agent/options.ts'
+import { AGENT_OPTION_TABLE as AGENT } from '@skep/agent/startup/options.ts'
 import { newCommand } from '@skep/cli/command.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import type { OptionTable } from '@skep/cli/options/options.ts'

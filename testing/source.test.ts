@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { importsOf, projectFiles, ROOT } from './project-files.ts'
 
 const PURE_MODULE_PATTERN =
-  /^(wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|peer\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
+  /^(wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|network\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
 
 const sourceFiles = projectFiles(['**/*.{ts,tsx}', 'docs/.vitepress/**/*.ts'])
   .filter((path) => !path.includes('/gen/'))

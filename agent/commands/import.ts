@@ -12,10 +12,10 @@ import { labelListSchema, MAX_LABELS_PER_TORRENT, portSchema } from '@skep/wire/
 import type { ImportedTorrent, ImportResult } from '@skep/wire/agent/import.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import * as v from 'valibot'
-import { readQbittorrentProfile } from '../import/qbittorrent.ts'
-import { type Profile, ProfileError } from '../import/saved-torrent.ts'
-import { readTransmissionProfile } from '../import/transmission.ts'
 import { formatPercent } from './format.ts'
+import { readQbittorrentProfile } from './import/qbittorrent.ts'
+import { type Profile, ProfileError } from './import/saved-torrent.ts'
+import { readTransmissionProfile } from './import/transmission.ts'
 import type { CommandContext } from './subcommand.ts'
 
 const CONNECT_TIMEOUT_MS = 2000

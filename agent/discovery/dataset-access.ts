@@ -6,8 +6,13 @@ import { createHmac } from 'node:crypto'
 import { BlockList, isIP } from 'node:net'
 import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
+import {
+  type AddressPolicy,
+  type HostPort,
+  isOnOwnNetwork,
+  newAddressPolicy,
+} from '../network/address-policy.ts'
 import type { Network } from '../network/network.ts'
-import { type AddressPolicy, type HostPort, isOnOwnNetwork, newAddressPolicy } from './address-policy.ts'
 
 /** What a torrent is to a dataset: one of its versions, or the external torrent that it is fetched from. */
 export type DatasetRole = 'version' | 'source'

@@ -9,7 +9,7 @@ import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { sendExtendedHandshake } from '../peer/extensions.ts'
 import type { PeerConnection, PeerOwner, PeerRateLimiters } from '../peer/peer-connection.ts'
 import { RateLimiter } from '../peer/rate-limit.ts'
-import { hash } from '../storage/hashing/hash.ts'
+import { hash } from '../storage/io/hashing/hash.ts'
 import {
   handleMetadataEvent,
   MetadataDownloadState,

@@ -14,8 +14,8 @@ import { DIRECT_NETWORK } from '../network/network.ts'
 import { UdpPort } from '../network/udp-port.ts'
 import { HolePunchState } from '../peer/hole-punch.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
-import { hash } from '../storage/hashing/hash.ts'
 import { SharedDiskResources } from '../storage/io/disk.ts'
+import { hash } from '../storage/io/hashing/hash.ts'
 import { openPeerManager, type PeerManager, type PeerManagerOptions } from './peer-manager.ts'
 
 const PIECE_BYTES = 256 * 1024

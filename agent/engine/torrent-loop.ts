@@ -12,12 +12,12 @@ import {
 } from '@skep/wire/bittorrent/extensions.ts'
 import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
-import { maySourceAdvertisePeer } from '../discovery/address-policy.ts'
+import { maySourceAdvertisePeer } from '../network/address-policy.ts'
 import { sendExtendedHandshake, sendMetadataPiece } from '../peer/extensions.ts'
 import { findPeerAt, supportsHolePunch } from '../peer/hole-punch.ts'
 import type { PeerConnection, PeerOwner, PeerRateLimiters } from '../peer/peer-connection.ts'
 import { RateLimiter, TokenBucket } from '../peer/rate-limit.ts'
-import { hash } from '../storage/hashing/hash.ts'
+import { hash } from '../storage/io/hashing/hash.ts'
 import { openStore, type StoreEvents, type StoreOptions, type TorrentStore } from '../storage/store.ts'
 import { admitsAddress } from '../torrent/admission.ts'
 import { transferPeers } from '../torrent/metadata-handoff.ts'
@@ -26,10 +26,10 @@ import type { Candidate, PeerNumber, TorrentEffects, TorrentEvent } from '../tor
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import { newTorrent, type Torrent } from '../torrent/state/torrent.ts'
 import { blockReceiveMode, step } from '../torrent/step.ts'
-import { WebSeeds, type WebSeedsOptions } from '../web-seeds/web-seeds.ts'
 import { HashExchange, truncateLeafHashes } from './hash-requests.ts'
 import type { MetadataDownload } from './metadata-loop.ts'
 import { type SharedTorrentResources, Swarm } from './peer-set.ts'
+import { WebSeeds, type WebSeedsOptions } from './web-seeds/web-seeds.ts'
 
 /** Rates in bytes per second. Null means unlimited. */
 export type RateLimits = { readonly down: number | null; readonly up: number | null }

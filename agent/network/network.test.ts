@@ -16,12 +16,12 @@ import { freePort } from '@skep/testing/harness/ports.ts'
 import { decodeDht, encodeQuery } from '@skep/wire/bittorrent/dht.ts'
 import fc from 'fast-check'
 import * as v from 'valibot'
-import { maySourceAdvertisePeer, newAddressPolicy } from '../discovery/address-policy.ts'
 import { startFakeTracker } from '../discovery/trackers/sim/tracker.ts'
-import { UtpEndpoint } from '../peer/transport/utp.ts'
-import { makeTempDir, startTestAgent } from '../running-agent.case.ts'
+import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
+import { maySourceAdvertisePeer, newAddressPolicy } from './address-policy.ts'
 import { Blocklist } from './blocklist.ts'
 import { Network } from './network.ts'
+import { UtpEndpoint } from './transport/utp.ts'
 import { UdpPort } from './udp-port.ts'
 
 const HOST = '127.0.0.1'
@@ -41,7 +41,14 @@ test('only agent/network opens sockets to other machines', () => {
   const opensSockets =
     /import \{[^}]*(?<!type )\b(connect|createConnection|createSocket|Agent|lookup|Resolver)\b[^}]*\} from 'node:|[^.\w]fetch\(|new WebSocket\([^{\n]*$|newAddressPolicy\([^,\n]*\)/m
   const root = join(import.meta.dirname, '..')
-  const files = globSync('**/*.ts', { cwd: root, exclude: ['network', '**/sim', '**/*.{test,case}.ts'] })
+  const files = globSync('**/*.ts', {
+    cwd: root,
+    exclude: [
+      'network/{bound-interface,dns,native-udp,network,pending-socket,socks,udp-port}.ts',
+      '**/sim',
+      '**/*.{test,case}.ts',
+    ],
+  })
   assert.deepEqual(files.filter((file) => opensSockets.test(readFileSync(join(root, file), 'utf8'))).sort(), [
     // The CLI's connection to the control port.
     'commands/connection.ts',

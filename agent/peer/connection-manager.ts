@@ -5,15 +5,21 @@
 import type { AddressInfo, Server } from 'node:net'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'
+import {
+  DIAL_PLANS,
+  type DialPlan,
+  dialWithPlan,
+  isLocalPeer,
+  TcpPreference,
+} from '../network/transport/dial.ts'
+import { dialTcp, listenTcp } from '../network/transport/tcp.ts'
+import type { PeerTransport } from '../network/transport/transport.ts'
+import { UtpEndpoint } from '../network/transport/utp.ts'
 import type { UdpPort } from '../network/udp-port.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
 import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
 import { EncryptionDetector, type HandshakeCallbacks, PeerHandshake } from './handshake.ts'
-import { DIAL_PLANS, type DialPlan, dialWithPlan, isLocalPeer, TcpPreference } from './transport/dial.ts'
-import { dialTcp, listenTcp } from './transport/tcp.ts'
-import type { PeerTransport } from './transport/transport.ts'
-import { UtpEndpoint } from './transport/utp.ts'
 
 /** A torrent as the connection manager sees it. */
 export type ConnectableTorrent = {

@@ -8,7 +8,7 @@ import {
   type Handshake,
   isHandshakePrefix,
 } from '@skep/wire/bittorrent/peer-wire.ts'
-import type { PeerTransport, TransportListener } from './transport/transport.ts'
+import type { PeerTransport, TransportListener } from '../network/transport/transport.ts'
 
 export type HandshakeCallbacks<T> = {
   /** Returns the torrent and our handshake for it, or null if the infohash is unknown. */

@@ -3,7 +3,7 @@
 // time, which opens both routers. This module decides which messages to send. It has no socket or clock.
 
 import { HOLE_PUNCH_ERROR, type HolePunchMessage } from '@skep/wire/bittorrent/hole-punch.ts'
-import { maySourceAdvertisePeer } from '../discovery/address-policy.ts'
+import { maySourceAdvertisePeer } from '../network/address-policy.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 
 /** Maximum number of messages per peer and minute that are acted on, so that we cannot flood a host. */

@@ -16,12 +16,12 @@ import {
   PeerDecoder,
   type PeerMessages,
 } from '@skep/wire/bittorrent/peer-wire.ts'
+import type { PeerTransport, TransportListener } from '../network/transport/transport.ts'
 import type { PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import { BlockQueue } from './block-queue.ts'
 import { type BlockSink, IncomingBlock } from './block-receiver.ts'
 import { HolePunchState } from './hole-punch.ts'
 import type { RateLimiter } from './rate-limit.ts'
-import type { PeerTransport, TransportListener } from './transport/transport.ts'
 import { type BlockSource, MAX_QUEUED_REQUESTS, UploadQueue } from './upload-queue.ts'
 import { type SchedulableSender, type SendScheduler, YIELD_TO_OTHER_SENDERS_MS } from './write-scheduler.ts'
 

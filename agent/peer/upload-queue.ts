@@ -2,9 +2,9 @@
 // after its message header. The batch size adapts to the peer's speed, so a slow peer pins little memory.
 
 import { BLOCK_HEAD_BYTES, encodeBlockHead } from '@skep/wire/bittorrent/peer-wire.ts'
+import type { PeerTransport } from '../network/transport/transport.ts'
 import { BlockQueue } from './block-queue.ts'
 import type { RateLimiter } from './rate-limit.ts'
-import type { PeerTransport } from './transport/transport.ts'
 
 /** The torrent's source of blocks to upload. */
 export type BlockSource = {

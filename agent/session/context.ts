@@ -1,8 +1,6 @@
 // The type of the services that all torrents in a session share.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { AddressPolicy } from '../discovery/address-policy.ts'
-import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
 import type { DatasetAccess } from '../discovery/dataset-access.ts'
 import type { Dht } from '../discovery/dht/dht.ts'
 import type { LanTrackerDiscovery } from '../discovery/local/clusters.ts'
@@ -10,8 +8,10 @@ import type { LocalServiceDiscovery } from '../discovery/local/local.ts'
 import type { TrackerRequestSigner } from '../discovery/trackers/signer.ts'
 import type { TrackerClient } from '../discovery/trackers/trackers.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
+import type { AddressPolicy } from '../network/address-policy.ts'
+import type { ConcurrencyLimit } from '../network/concurrency.ts'
 import type { Network } from '../network/network.ts'
-import type { PortMapper } from '../port-mapping/port-mapper.ts'
+import type { PortMapper } from '../network/port-mapping/port-mapper.ts'
 import type { Hooks } from './hooks.ts'
 import type { TorrentRecordStore } from './state/state-store.ts'
 

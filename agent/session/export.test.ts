@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { AgentClient } from '../commands/connection.ts'
-import { makeTempDir, startTestAgent } from '../running-agent.case.ts'
+import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
 import { readTorrent } from './sources.ts'
 
 const PASSKEY = 'Zq7secretkey'

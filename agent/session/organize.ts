@@ -1,8 +1,7 @@
 // The commands that change the categories and trackers of torrents.
 
 import type { Command, KeptFile, KeptFiles, PasskeyReplaced, TrackerList } from '@skep/wire/agent/control.ts'
-import { CommandError } from '../api/auth/command-error.ts'
-import { limitConcurrency } from '../discovery/concurrency.ts'
+import { limitConcurrency } from '../network/concurrency.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { SessionContext } from './context.ts'
 import {
@@ -12,6 +11,7 @@ import {
   withReplacedPasskey,
 } from './policy/tracker-edits.ts'
 import type { Session } from './session.ts'
+import { CommandError } from './state/command-error.ts'
 import { summarizeKeptFiles, trackerRows } from './status.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 

@@ -3,9 +3,9 @@
 import { link, mkdtemp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { fileNameOfUrl, isValidDatasetPath } from '@skep/wire/agent/datasets.ts'
-import { CommandError } from '../api/auth/command-error.ts'
-import { type DownloadOptions, downloadFile, OriginError } from '../create/download.ts'
 import { exists } from '../storage/fs/file-state.ts'
+import { type DownloadOptions, downloadFile, OriginError } from './create/download.ts'
+import { CommandError } from './state/command-error.ts'
 
 /**
  * Downloads a URL to a new file in `folder`, named `name` or as in the URL. The file appears only when it is

@@ -13,8 +13,8 @@ import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import type { AgentClient } from '../commands/connection.ts'
 import { DIRECT_NETWORK } from '../network/network.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
-import { hash } from '../storage/hashing/hash.ts'
+import { hash } from '../storage/io/hashing/hash.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../test/running-agent.case.ts'
 import { peersInMagnetLink, readTorrent, resolveTorrentSource } from './sources.ts'
 
 const FILE_CONTENT = randomBytes(1000)

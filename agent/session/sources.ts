@@ -1,5 +1,5 @@
 // Resolves the source of a torrent: a magnet link, a .torrent file, or the URL of one. Rejects invalid input
-// with a reason. Downloads obey the address policy in agent/discovery/address-policy.ts.
+// with a reason. Downloads obey the address policy in agent/network/address-policy.ts.
 
 import { isIP } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
@@ -8,12 +8,12 @@ import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
-import { CommandError } from '../api/auth/command-error.ts'
-import { type AddressPolicy, maySourceAdvertisePeer, newAddressPolicy } from '../discovery/address-policy.ts'
-import { fetchWithLimits } from '../discovery/fetch.ts'
-import { hash } from '../storage/hashing/hash.ts'
+import { type AddressPolicy, maySourceAdvertisePeer, newAddressPolicy } from '../network/address-policy.ts'
+import { fetchWithLimits } from '../network/fetch.ts'
+import { hash } from '../storage/io/hashing/hash.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import type { SessionContext } from './context.ts'
+import { CommandError } from './state/command-error.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
 /**

@@ -13,8 +13,6 @@ import type {
 } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
-import type { MediaFile } from '../api/agent.ts'
-import { CommandError } from '../api/auth/command-error.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun, TorrentRunCallbacks } from '../engine/torrent-loop.ts'
@@ -39,6 +37,8 @@ import {
   peersInMagnetLink,
   type TorrentSource,
 } from './sources.ts'
+import { CommandError } from './state/command-error.ts'
+import type { MediaFile } from './state/controlled-agent.ts'
 import { agentStoppingError, metadataUnknownError, notRunningError } from './state/errors.ts'
 import { EventLog } from './state/event-log.ts'
 import {

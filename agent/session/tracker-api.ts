@@ -9,7 +9,7 @@ import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
-import { hostPortOf } from '../discovery/address-policy.ts'
+import { hostPortOf } from '../network/address-policy.ts'
 import type { SessionContext } from './context.ts'
 import type { Session } from './session.ts'
 

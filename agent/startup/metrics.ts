@@ -5,8 +5,8 @@ import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
 import type { TorrentState } from '@skep/wire/agent/control.ts'
 import { REACHABILITY_STATES } from '@skep/wire/agent/reachability.ts'
-import type { Datasets } from '../datasets/datasets.ts'
 import type { SessionContext } from '../session/context.ts'
+import type { Datasets } from '../session/datasets/datasets.ts'
 import type { CommandHandler } from '../session/handlers.ts'
 
 const TORRENT_STATES: readonly TorrentState[] = [

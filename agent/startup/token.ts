@@ -4,8 +4,8 @@
 import { randomBytes } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { AgentConfig } from '../options.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import type { AgentConfig } from './options.ts'
 
 const MIN_TOKEN_LENGTH = 32
 

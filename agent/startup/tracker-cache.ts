@@ -3,8 +3,8 @@
 // invalid file is ignored.
 
 import { join } from 'node:path'
-import { hostPortOf } from '../discovery/address-policy.ts'
 import type { AnnounceTiers } from '../discovery/local/clusters.ts'
+import { hostPortOf } from '../network/address-policy.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { StartupContext } from './agent.ts'
 

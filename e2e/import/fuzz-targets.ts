@@ -2,11 +2,11 @@
 // message for the user, and an accepted torrent must have no path that leaves its directory.
 
 import { normalize } from 'node:path'
-import { CommandError } from '@skep/agent/api/auth/command-error.ts'
-import { parseCategories, parseQbittorrentTorrent } from '@skep/agent/import/qbittorrent.ts'
-import { decodeResumeFile, ProfileError } from '@skep/agent/import/saved-torrent.ts'
-import { parseTransmissionTorrent } from '@skep/agent/import/transmission.ts'
+import { parseCategories, parseQbittorrentTorrent } from '@skep/agent/commands/import/qbittorrent.ts'
+import { decodeResumeFile, ProfileError } from '@skep/agent/commands/import/saved-torrent.ts'
+import { parseTransmissionTorrent } from '@skep/agent/commands/import/transmission.ts'
 import { readTorrent } from '@skep/agent/session/sources.ts'
+import { CommandError } from '@skep/agent/session/state/command-error.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { type ImportedTorrent, importedTorrentSchema } from '@skep/wire/agent/import.ts'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { DIRECT_NETWORK } from '@skep/agent/network/network.ts'
-import { discoverUpnp } from '@skep/agent/port-mapping/upnp.ts'
+import { discoverUpnp } from '@skep/agent/network/port-mapping/upnp.ts'
 import { elementText, SSDP_PORT } from '@skep/wire/net/upnp.ts'
 
 const ROUTER = '127.0.0.2'

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { linkSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Seeder, type TestTorrent, testTorrent } from '@skep/agent/seeder.case.ts'
+import { Seeder, type TestTorrent, testTorrent } from '@skep/agent/test/seeder.case.ts'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import { type ApiServer, type Json, startQbittorrent, startSkep, TIMEOUT_MS } from './servers.ts'
 

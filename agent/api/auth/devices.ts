@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto'
 import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import type { DeviceRow } from '@skep/wire/agent/control.ts'
 import type { PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError } from '../../session/state/command-error.ts'
 import { PairingCodeState } from './pairing.ts'
 import { hashSecret } from './secrets.ts'
 

@@ -11,8 +11,8 @@ import {
   decodeDiscovered,
   encodeDiscoveryQuery,
 } from '@skep/wire/tracker/discovery.ts'
+import { hostPortOf, isOnOwnNetwork } from '../../network/address-policy.ts'
 import { DIRECT_NETWORK, type Network } from '../../network/network.ts'
-import { hostPortOf, isOnOwnNetwork } from '../address-policy.ts'
 import { listNetworkInterfaces, MulticastSenders, type NetworkInterface } from './multicast-sockets.ts'
 
 /** Initial interval between multicast queries for trackers. It doubles up to the maximum. */

@@ -11,8 +11,8 @@ import {
   LSD_GROUP_6,
   LSD_PORT,
 } from '@skep/wire/bittorrent/lsd.ts'
+import { isOnOwnNetwork } from '../../network/address-policy.ts'
 import { DIRECT_NETWORK, type Network } from '../../network/network.ts'
-import { isOnOwnNetwork } from '../address-policy.ts'
 import {
   listNetworkInterfaces,
   type MulticastGroup,

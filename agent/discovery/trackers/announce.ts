@@ -21,8 +21,8 @@ import {
   encodeRequest,
   type Request,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { type AddressPolicy, hostPortOf, maySourceAdvertisePeer } from '../address-policy.ts'
-import { type FetchResult, fetchWithLimits } from '../fetch.ts'
+import { type AddressPolicy, hostPortOf, maySourceAdvertisePeer } from '../../network/address-policy.ts'
+import { type FetchResult, fetchWithLimits } from '../../network/fetch.ts'
 import type { Bep34RecordCache } from '../tracker-records.ts'
 import type { TrackerHosts } from './hosts.ts'
 import type { PeerHostNameResolver } from './peer-names.ts'

@@ -1,8 +1,8 @@
 // Resolves peers that a tracker lists by host name, which BEP 3 allows in the dictionary format.
 
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
-import { maySourceAdvertisePeer } from '../address-policy.ts'
-import type { ResolveHostName } from '../resolver.ts'
+import { maySourceAdvertisePeer } from '../../network/address-policy.ts'
+import type { ResolveHostName } from '../../network/resolver.ts'
 
 /** Maximum number of peer host names resolved per tracker response. Further names are dropped. */
 const MAX_NAMES_PER_RESPONSE = 32

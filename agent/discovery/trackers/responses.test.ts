@@ -9,7 +9,7 @@ import { deflateSync } from 'node:zlib'
 import { encode, latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
-import { newAddressPolicy } from '../address-policy.ts'
+import { newAddressPolicy } from '../../network/address-policy.ts'
 import { PeerHostNameResolver } from './peer-names.ts'
 import { openTrackers } from './trackers.ts'
 

@@ -3,8 +3,8 @@
 // used.
 
 import { decodeScrapeReply, scrapeQuery, scrapeUrl } from '@skep/wire/tracker/http-tracker.ts'
-import { hostPortOf } from '../address-policy.ts'
-import { fetchWithLimits } from '../fetch.ts'
+import { hostPortOf } from '../../network/address-policy.ts'
+import { fetchWithLimits } from '../../network/fetch.ts'
 import { type AnnounceContext, chooseSignerForTracker, trackerUrlError } from './announce.ts'
 
 const SCRAPE_INTERVAL_MS = 30 * 60_000

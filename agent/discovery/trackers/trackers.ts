@@ -4,10 +4,10 @@
 // the rest of an announce URL may contain a passkey.
 
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import { type AddressPolicy, hostPortOf } from '../../network/address-policy.ts'
 import type { NetworkChange } from '../../network/network.ts'
-import { type AddressPolicy, hostPortOf } from '../address-policy.ts'
+import { createDnsCache } from '../../network/resolver.ts'
 import { watchNetworkChanges } from '../network-changes.ts'
-import { createDnsCache } from '../resolver.ts'
 import { Bep34RecordCache } from '../tracker-records.ts'
 import { type AnnounceContext, announce, isUdpUrl, trackerUrlError } from './announce.ts'
 import { type StoppingAnnounceSession, StoppingSessions } from './announce-order.ts'

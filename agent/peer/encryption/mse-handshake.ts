@@ -3,7 +3,7 @@
 // stream. Rejects unknown torrents and padding longer than the protocol allows.
 
 import { randomBytes, randomInt } from 'node:crypto'
-import type { PeerTransport, TransportListener } from '../transport/transport.ts'
+import type { PeerTransport, TransportListener } from '../../network/transport/transport.ts'
 import {
   type DhKeyExchange,
   deriveRc4Streams,

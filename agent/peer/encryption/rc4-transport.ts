@@ -1,7 +1,7 @@
 // Wraps a transport with RC4 encryption. Outgoing data is copied before it is encrypted, because the buffer
 // may be shared with other peers.
 
-import type { PeerTransport, TransportListener } from '../transport/transport.ts'
+import type { PeerTransport, TransportListener } from '../../network/transport/transport.ts'
 import type { Rc4 } from './rc4.ts'
 
 export class EncryptedTransport implements PeerTransport, TransportListener {

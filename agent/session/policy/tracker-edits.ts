@@ -3,8 +3,8 @@
 import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import type { Command } from '@skep/wire/agent/control.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
-import { CommandError } from '../../api/auth/command-error.ts'
 import { trackerOrigin } from '../../discovery/trackers/trackers.ts'
+import { CommandError } from '../state/command-error.ts'
 import { MAX_URLS_PER_LIST, type TorrentRecord } from '../state/state-store.ts'
 
 type TrackerLists = Pick<TorrentRecord, 'tiers' | 'trackers'>

@@ -5,8 +5,8 @@ import { mkdir, mkdtemp, realpath, rm, symlink, writeFile } from 'node:fs/promis
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { CommandError } from '../../api/auth/command-error.ts'
 import { AllowedPaths } from './allowed-paths.ts'
+import { CommandError } from './command-error.ts'
 
 test('accepts only paths that resolve to a location inside the allowed directories', async (t) => {
   const top = await realpath(await mkdtemp(join(tmpdir(), 'skep-places-')))

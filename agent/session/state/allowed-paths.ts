@@ -6,8 +6,8 @@ import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, relative, resolve, sep } from 'node:path'
 import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import type { Folder } from '@skep/wire/agent/control.ts'
-import { CommandError } from '../../api/auth/command-error.ts'
 import { WriteBoundary } from '../../storage/guard/boundary.ts'
+import { CommandError } from './command-error.ts'
 
 /** Maximum number of entries in a directory listing. */
 const MAX_LISTING_ENTRIES = 10_000

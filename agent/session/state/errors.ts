@@ -1,6 +1,6 @@
 // Errors for commands that cannot run in the current state of the torrent or the agent.
 
-import { CommandError } from '../../api/auth/command-error.ts'
+import { CommandError } from './command-error.ts'
 
 export const metadataUnknownError = (): CommandError =>
   new CommandError('impossible', 'the metadata of the torrent has not been downloaded yet')

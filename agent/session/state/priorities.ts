@@ -3,9 +3,9 @@
 
 import type { FilePriority, PeerPriority } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { CommandError } from '../../api/auth/command-error.ts'
 import type { TorrentRun } from '../../engine/torrent-loop.ts'
 import type { Candidate, PeerRank } from '../../torrent/state/events.ts'
+import { CommandError } from './command-error.ts'
 import type { TorrentRecord } from './state-store.ts'
 
 const PRIORITY_VALUES: { readonly [P in FilePriority]: number } = { skip: 0, low: 1, normal: 2, high: 3 }

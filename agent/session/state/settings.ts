@@ -7,9 +7,9 @@ import type { Logger } from '@skep/cli/log.ts'
 import type { Category, Settings } from '@skep/wire/agent/control.ts'
 import { categoryNameSchema, settingsFields } from '@skep/wire/agent/control-fields.ts'
 import * as v from 'valibot'
-import { CommandError } from '../../api/auth/command-error.ts'
-import { limitConcurrency } from '../../discovery/concurrency.ts'
+import { limitConcurrency } from '../../network/concurrency.ts'
 import { readFileIfExists } from '../../storage/fs/state-files.ts'
+import { CommandError } from './command-error.ts'
 import { writeStateFile } from './state-store.ts'
 
 const MAX_CATEGORIES = 1000

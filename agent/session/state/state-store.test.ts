@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { makeTempDir } from '../../running-agent.case.ts'
+import { makeTempDir } from '../../test/running-agent.case.ts'
 import { RECORD_DEFAULTS, type TorrentRecord, TorrentRecordStore } from './state-store.ts'
 
 test('concurrent saves of one torrent all reject if the record cannot be written', async (t) => {

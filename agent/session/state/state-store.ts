@@ -7,7 +7,6 @@ import { join } from 'node:path'
 import type { FilePriority } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
-import { CommandError } from '../../api/auth/command-error.ts'
 import type { DatasetRole } from '../../discovery/dataset-access.ts'
 import {
   makePrivateFolder,
@@ -16,6 +15,7 @@ import {
   writeFileAtomic,
 } from '../../storage/fs/state-files.ts'
 import type { Candidate } from '../../torrent/state/events.ts'
+import { CommandError } from './command-error.ts'
 import type { PeerSettings } from './priorities.ts'
 import { parseRecord } from './upgrade.ts'
 
@@ -81,7 +81,7 @@ export type TorrentRecord = {
   readonly verifying: boolean
   /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
   readonly origin: PublishDirOrigin | null
-  /** Set for a torrent that belongs to a dataset (agent/datasets). Otherwise null. */
+  /** Set for a torrent that belongs to a dataset (agent/session/datasets). Otherwise null. */
   readonly datasetRole: DatasetRole | null
   /**
    * Custom paths below `folder`, by file index, which replace the torrent's own file names when it first

@@ -2,9 +2,9 @@
 // prioritized. Each reader buffers one chunk at a time.
 
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
-import type { MediaFile } from '../../api/agent.ts'
-import { CommandError } from '../../api/auth/command-error.ts'
 import type { TorrentRun } from '../../engine/torrent-loop.ts'
+import { CommandError } from './command-error.ts'
+import type { MediaFile } from './controlled-agent.ts'
 import type { TorrentRecord } from './state-store.ts'
 
 /**

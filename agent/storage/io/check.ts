@@ -1,9 +1,9 @@
 // Hashes pieces that are already on disk, in order and on all cores. The caller selects the pieces and
 // evaluates the results.
 
-import { HASH_BYTES_BY_KIND, type HashKind } from '../hashing/job.ts'
-import type { HashPool } from '../hashing/pool.ts'
 import type { TorrentFileSet } from './file-set.ts'
+import { HASH_BYTES_BY_KIND, type HashKind } from './hashing/job.ts'
+import type { HashPool } from './hashing/pool.ts'
 
 /**
  * Target size of one hashing job: large enough to amortize the thread message, small enough to cancel

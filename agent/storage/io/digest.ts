@@ -5,9 +5,9 @@ import { createHash, type Hash, hash } from 'node:crypto'
 import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
 import { LEAF_BYTES, merkleRoot, treeHeightFor, treeWidthFor } from '../../../wire/bittorrent/merkle.ts'
 import type { PieceRoots } from '../../torrent/state/piece-layers.ts'
-import type { HashBatcher } from '../hashing/batcher.ts'
-import type { HashKind } from '../hashing/job.ts'
-import { type HashInputChunks, hashLeaves, optimalLaneCount } from '../hashing/multi-buffer.ts'
+import type { HashBatcher } from './hashing/batcher.ts'
+import type { HashKind } from './hashing/job.ts'
+import { type HashInputChunks, hashLeaves, optimalLaneCount } from './hashing/multi-buffer.ts'
 
 const SHA1_BYTES = 20
 

@@ -7,8 +7,8 @@ import { CHUNK_BYTES, MemorySlab } from '../fs/memory.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 import type { WriteBoundary } from '../guard/boundary.ts'
 import { LedgerRegistry } from '../guard/registry.ts'
-import { HashBatcher } from '../hashing/batcher.ts'
-import { HashPool } from '../hashing/pool.ts'
+import { HashBatcher } from './hashing/batcher.ts'
+import { HashPool } from './hashing/pool.ts'
 
 export type DiskOptions = {
   /** Total memory for incoming blocks and the read cache, across all torrents. */

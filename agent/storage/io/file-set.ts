@@ -9,7 +9,7 @@ import type { FileLayout, FileRange } from '../fs/layout.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 import { FileChangedError } from '../guard/errors.ts'
 import type { FileGuard } from '../guard/guard.ts'
-import type { HashInputRange } from '../hashing/job.ts'
+import type { HashInputRange } from './hashing/job.ts'
 
 export type FileSetResources = {
   readonly fileHandles: FileHandleCache

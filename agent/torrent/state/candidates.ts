@@ -1,6 +1,6 @@
 // A torrent's peer list: known addresses with their source and failure count, and the ban list. The list is
 // bounded, and entries from a less trusted source (PEX) never evict those from a more trusted one (trackers).
-// Addresses have already passed the SSRF policy in agent/discovery/address-policy.ts.
+// Addresses have already passed the SSRF policy in agent/network/address-policy.ts.
 
 import type { Candidate, PeerDiscoverySource, PeerNumber } from './events.ts'
 import { isSourceAllowed } from './private-sources.ts'

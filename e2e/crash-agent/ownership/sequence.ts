@@ -12,7 +12,7 @@ import {
   type Seeder,
   type TestTorrent,
   testTorrent,
-} from '@skep/agent/seeder.case.ts'
+} from '@skep/agent/test/seeder.case.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Bencode, decode } from '@skep/wire/bittorrent/bencode.ts'

@@ -2,7 +2,7 @@
 // device list. Pairing must succeed only with the correct code.
 
 import { PairingCodeState } from '@skep/agent/api/auth/pairing.ts'
-import { ApiError, Form } from '@skep/agent/qbittorrent/form.ts'
+import { ApiError, Form } from '@skep/agent/api/qbittorrent/form.ts'
 import { parseDevicesFile } from '@skep/agent/startup/devices.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { readCommand } from '@skep/wire/agent/control.ts'

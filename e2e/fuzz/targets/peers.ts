@@ -1,9 +1,9 @@
 // Fuzz targets for peer connections: the message stream, handshakes, extension messages (BEP 10) and the MSE
 // handshake. The stream decoder must produce the same events however the bytes are split into chunks.
 
+import type { PeerTransport } from '@skep/agent/network/transport/transport.ts'
 import { type DhKeyExchange, KeyPair } from '@skep/agent/peer/encryption/keys.ts'
 import { MseInitiator, MseReceiver } from '@skep/agent/peer/encryption/mse-handshake.ts'
-import type { PeerTransport } from '@skep/agent/peer/transport/transport.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import {
   decodeExtendedHandshake,

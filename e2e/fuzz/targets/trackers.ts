@@ -2,11 +2,11 @@
 // must wait at least 10 seconds before announcing again, complete each request exactly once, and show users
 // only one line of printable text.
 
-import { hostPortOf } from '@skep/agent/discovery/address-policy.ts'
 import { interpretHttpResponse } from '@skep/agent/discovery/trackers/announce.ts'
 import { TrackerHosts } from '@skep/agent/discovery/trackers/hosts.ts'
 import { TrackerTiers } from '@skep/agent/discovery/trackers/tiers.ts'
 import { type RequestOutcome, UdpRequestStateMachine } from '@skep/agent/discovery/trackers/udp-requests.ts'
+import { hostPortOf } from '@skep/agent/network/address-policy.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'

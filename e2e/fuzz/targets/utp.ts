@@ -1,7 +1,7 @@
 // Fuzz targets for uTP (BEP 29) and hole punching (BEP 55). A connection must survive any sequence of
 // packets, send only valid ones, and release its memory when it closes.
 
-import { UtpConnection } from '@skep/agent/peer/utp/connection.ts'
+import { UtpConnection } from '@skep/agent/network/utp/connection.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { decodeHolePunch, encodeHolePunch } from '@skep/wire/bittorrent/hole-punch.ts'
 import { decodeUtpPacket, writeUtpHeader } from '@skep/wire/bittorrent/utp.ts'

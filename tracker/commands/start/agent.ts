@@ -166,7 +166,9 @@ export class AgentSupervisor {
   }
 }
 
-/** Returns the environment variables that connect the agent to this tracker (see agent/options.ts). */
+/**
+ * Returns the environment variables that connect the agent to this tracker (see agent/startup/options.ts).
+ */
 const trackerEnvironmentForAgent = (
   trackers: readonly string[],
   { httpPort, passkeys }: AgentCredentialOptions & { readonly httpPort: number },

@@ -1,0 +1,272 @@
+// One control connection from the CLI or the web UI. It runs commands, sends replies and manages
+// subscriptions. It rejects malformed commands, limits concurrent commands and withholds updates from a
+// client that is not reading.
+
+import {
+  type Command,
+  type Details,
+  type DetailsPart,
+  type DeviceRow,
+  type FileRow,
+  type Media,
+  type MessageFromAgent,
+  type PairingOffer,
+  type Reply,
+  type Results,
+  readCommand,
+} from '@skep/wire/agent/control.ts'
+import { CLOSE } from '@skep/wire/agent/control-socket.ts'
+import { CommandError } from '../../session/state/command-error.ts'
+import type { ControlledAgent, PushApi } from '../../session/state/controlled-agent.ts'
+import { DATA_SAVER_INTERVAL_MS, type FeedSubscriber, type StateFeed } from './feed.ts'
+import type { IdempotencyCache } from './result-cache.ts'
+
+/** Maximum number of commands in flight per connection. */
+const MAX_COMMANDS_IN_FLIGHT = 64
+/** State updates are withheld while more than this many bytes are buffered for the client. */
+const BACKPRESSURE_THRESHOLD_BYTES = 1024 * 1024
+/** Polling interval for the watched torrent's details, in milliseconds. */
+const DETAILS_POLL_INTERVAL_MS = 1000
+/** The WebSocket close code for an internal server error (RFC 6455, section 7.4.1). */
+const CLOSE_INTERNAL_ERROR = 1011
+
+const DATA_SAVER_DETAILS_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log', 'info']
+const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_DETAILS_PARTS, 'pieces']
+
+/** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */
+const READ_ONLY_COMMANDS: readonly Command['command'][] = [
+  ...(['subscribe', 'unsubscribe', 'watch', 'media'] as const),
+  ...(['list', 'show', 'export', 'browse', 'devices', 'push-key'] as const),
+]
+
+export type CommandResult = Results[keyof Results] | null
+
+export type ControlSocket = {
+  send(text: string): void
+  /** Number of buffered bytes that the client has not read yet. */
+  readonly bufferedAmount: number
+  close(code: number, reason: string): void
+}
+
+export type DeviceApi = {
+  issuePairingOffer(): PairingOffer
+  listDevices(): readonly DeviceRow[]
+  /** Returns the names of the revoked devices, or rejects with a command error. */
+  revoke(device: string): Promise<readonly string[]>
+}
+
+export type ControlConnectionOptions = {
+  readonly socket: ControlSocket
+  readonly agent: ControlledAgent
+  readonly stateFeed: StateFeed
+  /** A feed that sends state updates less often, for clients in data-saver mode. */
+  readonly dataSaverFeed: StateFeed
+  readonly resultCache: IdempotencyCache<CommandResult>
+  readonly createMediaUrl: (infoHash: string, file: number) => Media
+  /** Pairs, lists and revokes devices on behalf of this connection's user or device. */
+  readonly devices: DeviceApi
+  readonly push: PushApi
+  /** The connection's device name, or null for the local user. */
+  readonly deviceName: string | null
+  readonly now: () => number
+  /** Reports an unexpected exception thrown by a command. */
+  readonly onInternalError: (error: unknown, command: string) => void
+}
+
+export class ControlConnection implements FeedSubscriber {
+  private readonly options: ControlConnectionOptions
+  private commandsInFlight = 0
+  private watchedTorrent: WatchedTorrent | null = null
+  private isClosed = false
+
+  constructor(options: ControlConnectionOptions) {
+    this.options = options
+    this.sendMessage({ kind: 'welcome', agent: options.agent.getAgentRow() })
+  }
+
+  /**
+   * Handles a client message. Never throws: an unexpected exception is logged and closes this connection.
+   */
+  receive(text: string): void {
+    this.handleMessage(text).catch((error: unknown) => this.closeAfterInternalError(error, 'message'))
+  }
+
+  private closeAfterInternalError(error: unknown, operation: string): void {
+    this.options.onInternalError(error, operation)
+    this.options.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the agent log')
+  }
+
+  private async handleMessage(text: string): Promise<void> {
+    const read = readCommand(text)
+    if (read.ok) await this.runCommandAndReply(read.command)
+    else if (read.id !== null)
+      this.sendMessage({ kind: 'reply', id: read.id, error: { code: 'malformed', message: read.reason } })
+    else this.options.socket.close(CLOSE.malformed, read.reason)
+  }
+
+  send(message: string): void {
+    if (!this.isClosed) this.options.socket.send(message)
+  }
+
+  isSendBufferFull(): boolean {
+    return this.options.socket.bufferedAmount > BACKPRESSURE_THRESHOLD_BYTES
+  }
+
+  onClose(): void {
+    this.isClosed = true
+    this.unsubscribe()
+    this.watchTorrent(null, [], false)
+  }
+
+  private sendMessage(message: MessageFromAgent): void {
+    this.send(JSON.stringify(message))
+  }
+
+  private async runCommandAndReply(command: Command): Promise<void> {
+    const { id } = command
+    let reply: Reply
+    this.commandsInFlight++
+    try {
+      if (this.commandsInFlight > MAX_COMMANDS_IN_FLIGHT)
+        throw new CommandError(
+          'busy',
+          `${MAX_COMMANDS_IN_FLIGHT} commands are in progress, which is the limit; wait for a response`,
+        )
+      reply = { kind: 'reply', id, result: await this.runCommandAtMostOnce(command) }
+    } catch (error) {
+      if (!(error instanceof CommandError)) this.options.onInternalError(error, command.command)
+      reply = {
+        kind: 'reply',
+        id,
+        error:
+          error instanceof CommandError
+            ? { code: error.code, message: error.message }
+            : { code: 'internal', message: 'internal error; see the agent log' },
+      }
+    } finally {
+      this.commandsInFlight--
+    }
+    this.sendMessage(reply)
+    // For `subscribe`, send the first state snapshot after the reply, so that the client can match the two.
+    if (command.command !== 'subscribe' || this.isClosed) return
+    this.unsubscribe()
+    const { stateFeed, dataSaverFeed } = this.options
+    const selectedFeed = command.dataSaver ? dataSaverFeed : stateFeed
+    selectedFeed.subscribe(this)
+  }
+
+  private unsubscribe(): void {
+    this.options.stateFeed.unsubscribe(this)
+    this.options.dataSaverFeed.unsubscribe(this)
+  }
+
+  private runCommandAtMostOnce(command: Command): Promise<CommandResult> {
+    const { id, key, ...request } = command
+    if (key === undefined || READ_ONLY_COMMANDS.includes(command.command)) return this.runCommand(command)
+    const { resultCache, now } = this.options
+    return resultCache.runOnce(key, JSON.stringify(request), now(), () => this.runCommand(command))
+  }
+
+  private async runCommand(command: Command): Promise<CommandResult> {
+    const { agent, createMediaUrl, devices, push, deviceName } = this.options
+    switch (command.command) {
+      case 'subscribe':
+        return null
+      case 'unsubscribe':
+        this.unsubscribe()
+        return null
+      case 'watch':
+        this.watchTorrent(
+          command.torrent,
+          command.parts ?? (command.dataSaver ? DATA_SAVER_DETAILS_PARTS : ALL_DETAILS_PARTS),
+          command.dataSaver,
+        )
+        return null
+      case 'media':
+        return createMediaUrl(command.torrent, command.file)
+      case 'pair':
+        return devices.issuePairingOffer()
+      case 'devices':
+        return { devices: devices.listDevices() }
+      case 'revoke':
+        return { revoked: await devices.revoke(command.device) }
+      case 'push-key':
+        return { publicKey: await push.getVapidPublicKey() }
+      case 'push':
+        await push.subscribe(command.subscription, deviceName)
+        return null
+      case 'push-end':
+        await push.unsubscribe(command.endpoint)
+        return null
+      case 'push-test':
+        await push.sendTestNotification(command.endpoint)
+        return null
+      default:
+        return await agent.runCommand(command, (progress) =>
+          this.sendMessage({ kind: 'progress', id: command.id, progress }),
+        )
+    }
+  }
+
+  private watchTorrent(
+    infoHash: string | null,
+    detailsParts: readonly DetailsPart[],
+    dataSaver: boolean,
+  ): void {
+    clearInterval(this.watchedTorrent?.pollTimer)
+    this.watchedTorrent = null
+    if (infoHash === null || this.isClosed) return
+    if (this.options.agent.getTorrentDetails(infoHash, []) === null)
+      throw new CommandError('unknown', `unknown torrent ${infoHash}`)
+    const watched: WatchedTorrent = {
+      infoHash,
+      detailsParts,
+      lastSentFileRows: [],
+      lastSentJsonByPart: new Map(),
+      pollTimer: undefined,
+    }
+    this.watchedTorrent = watched
+    this.sendChangedDetails(watched)
+    watched.pollTimer = setInterval(
+      () => {
+        try {
+          this.sendChangedDetails(watched)
+        } catch (error) {
+          this.closeAfterInternalError(error, 'watch')
+        }
+      },
+      dataSaver ? DATA_SAVER_INTERVAL_MS : DETAILS_POLL_INTERVAL_MS,
+    )
+  }
+
+  /** Sends the watched torrent's details that have changed since the last poll. */
+  private sendChangedDetails(watched: WatchedTorrent): void {
+    if (this.isSendBufferFull()) return
+    const found = this.options.agent.getTorrentDetails(watched.infoHash, watched.detailsParts)
+    if (found === null) return
+    const { infoHash, files, ...others } = found
+    const changed: Record<string, unknown> = {}
+    for (const [part, value] of Object.entries(others)) {
+      const text = JSON.stringify(value)
+      if (watched.lastSentJsonByPart.get(part) === text) continue
+      watched.lastSentJsonByPart.set(part, text)
+      changed[part] = value
+    }
+    if (files !== undefined) {
+      const rows = files.filter((row, i) => row !== watched.lastSentFileRows[i])
+      watched.lastSentFileRows = files
+      if (rows.length > 0) changed.files = rows
+    }
+    if (Object.keys(changed).length > 0)
+      this.sendMessage({ kind: 'details', infoHash, ...(changed as Omit<Details, 'infoHash'>) })
+  }
+}
+
+type WatchedTorrent = {
+  readonly infoHash: string
+  readonly detailsParts: readonly DetailsPart[]
+  /** The watched torrent's file rows as of the last update to the client. */
+  lastSentFileRows: readonly FileRow[]
+  readonly lastSentJsonByPart: Map<string, string>
+  pollTimer: NodeJS.Timeout | undefined
+}

@@ -1,0 +1,218 @@
+// Tests the qBittorrent Web API of a running agent: access control, partial updates, and the requests that
+// must fail instead of reporting success. e2e/qbittorrent/ compares it with qBittorrent.
+
+import assert from 'node:assert/strict'
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { parseQbittorrentTorrent } from '../../commands/import/qbittorrent.ts'
+import { singleFileTorrent, twoFileTorrent } from '../../test/ownership.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
+import { LOCAL_USER_PRINCIPAL } from '../auth/access.ts'
+import { Form } from './form.ts'
+import { LoginSessions } from './sessions.ts'
+
+async function startApi(t: TestContext, qbittorrentApi = true, baseDir?: string) {
+  const folder = baseDir ?? (await makeTempDir(t))
+  const agent = await startTestAgent(folder, { qbittorrentApi })
+  const token = readFileSync(join(folder, 'data/control-token'), 'utf8').trim()
+  const bearer: Record<string, string> = { authorization: `Bearer ${token}` }
+  const send = (path: string, fields?: Record<string, string>, headers = bearer) =>
+    fetch(`http://${agent.control}/api/v2/${path}`, {
+      headers,
+      ...(fields && { method: 'POST', body: new URLSearchParams(fields) }),
+    })
+  const status = async (...args: Parameters<typeof send>) => (await send(...args)).status
+  const json = async (path: string) => JSON.parse(await (await send(path)).text())
+  return { ...agent, token, bearer, send, status, json }
+}
+
+const magnet = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}&dn=${digit}`
+
+test('is off by default', async (t) => {
+  assert.equal(await (await startApi(t, false)).status('app/version'), 404)
+})
+
+test('needs a session or a token, keeps the Origin check, and rate-limits failed logins', async (t) => {
+  const { send, status, token, bearer } = await startApi(t)
+  assert.equal(await status('app/version', undefined, {}), 403)
+  assert.equal(await status('app/version', undefined, { ...bearer, origin: 'http://evil.example' }), 403)
+  for (let i = 0; i < 5; i++)
+    assert.equal(await (await send('auth/login', { password: '' }, {})).text(), 'Fails.')
+  assert.equal(await status('auth/login', { password: 'wrong' }, {}), 403)
+  const login = await send('auth/login', { username: 'anyone', password: token }, {})
+  const [cookie = '', ...attributes] = login.headers.getSetCookie()[0]!.split('; ')
+  assert.deepEqual(attributes, ['HttpOnly', 'SameSite=Strict', 'Path=/'])
+  assert.equal(await status('app/version', undefined, { cookie }), 200)
+  assert.equal(await status('torrents/stop?hashes=all', undefined, { cookie }), 405)
+  assert.equal(await status('auth/logout', {}, { cookie }), 200)
+  assert.equal(await status('app/version', undefined, { cookie }), 403)
+})
+
+test('parallel guesses wait in a bounded queue, and existing sessions keep working', async (t) => {
+  const { send, status, token } = await startApi(t)
+  const cookie = (await send('auth/login', { password: token }, {})).headers.getSetCookie()[0]!
+  const guesses = Array.from({ length: 40 }, async (_, i) =>
+    assert.equal(
+      await (i % 2 === 0
+        ? status('auth/login', { password: String(i) }, {})
+        : status('app/version', undefined, { authorization: `Bearer ${i}` })),
+      429,
+    ),
+  )
+  await Promise.any(guesses)
+  assert.equal(await status('app/version', undefined, { cookie }), 200)
+})
+
+test('temp_path changes the incomplete directory, but only temp_path_enabled turns it on', async (t) => {
+  const { send, json, downloadDir } = await startApi(t)
+  const set = async (preferences: object) => {
+    await send('app/setPreferences', { json: JSON.stringify(preferences) })
+    return (await json('app/preferences')).temp_path
+  }
+  assert.equal(await set({ temp_path: 'a' }), '')
+  assert.equal(await set({ temp_path: 'a', temp_path_enabled: true }), join(downloadDir, 'a'))
+  assert.equal(await set({ temp_path: 'b' }), join(downloadDir, 'b'))
+  assert.equal(await set({ temp_path: 'b', temp_path_enabled: false }), '')
+})
+
+test('sync/maindata sends only what has changed, and everything for an unknown rid', async (t) => {
+  const { send, json, client } = await startApi(t)
+  await send('torrents/add', { urls: `${magnet('a')}\r\n${magnet('b')}\n${'c'.repeat(40)}`, stopped: 'True' })
+  await client.request({ command: 'pause', torrents: [...'abc'].map((digit) => digit.repeat(40)) })
+  const full = await json('sync/maindata')
+  assert.deepEqual([full.full_update, Object.keys(full.torrents).length], [true, 3])
+  await send('torrents/setUploadLimit', { hashes: 'A'.repeat(40), limit: '2048' })
+  await send('torrents/delete', { hashes: `${'b'.repeat(40)}|${'f'.repeat(40)}` })
+  // Another client's call must not hide changes.
+  await json('sync/maindata')
+  const partial = await json(`sync/maindata?rid=${full.rid}`)
+  assert.deepEqual(
+    [partial.full_update, Object.keys(partial.torrents), partial.torrents_removed],
+    [undefined, ['a'.repeat(40)], ['b'.repeat(40)]],
+  )
+  assert.deepEqual((await json(`sync/maindata?rid=${partial.rid}`)).torrents, {})
+  assert.equal((await json(`sync/maindata?rid=${partial.rid + 9}`)).full_update, true)
+  assert.equal((await json('torrents/info?sort=up_limit&reverse=true&limit=1&filter=paused'))[0].name, 'a')
+})
+
+test('rejects what Skep cannot do, and changes nothing', async (t) => {
+  const { send, status, json } = await startApi(t)
+  const urls = magnet('a')
+  assert.equal(await status('torrents/add', { urls, savepath: '/etc' }), 409)
+  assert.equal(await status('torrents/add', { urls, contentLayout: 'NoSubfolder' }), 409)
+  assert.equal(await status('torrents/add', { urls, ratioLimit: 'two' }), 400)
+  assert.equal(await (await send('torrents/add', { urls: 'http://127.0.0.1:9/a.torrent' })).text(), 'Fails.')
+  assert.equal(await status('torrents/setSuperSeeding', { hashes: 'all', value: 'true' }), 409)
+  assert.equal(await status('torrents/delete', { deleteFiles: 'true' }), 400)
+  assert.equal(await status('app/setPreferences', { json: '{"dl_limit":4096,"save_path":"/etc"}' }), 409)
+  assert.deepEqual([await json('torrents/info'), (await json('app/preferences')).dl_limit], [[], 0])
+})
+
+test('an empty hash matches no torrent', async (t) => {
+  const { send, status } = await startApi(t)
+  await send('torrents/add', { urls: magnet('a') })
+  assert.equal(await status('torrents/addTrackers', { hash: '', urls: 'udp://127.0.0.1:9' }), 404)
+})
+
+test('preferences change the settings, but never set a hook', async (t) => {
+  const { status, client, json } = await startApi(t)
+  const preferences = {
+    max_ratio_enabled: true,
+    max_ratio: '1.5',
+    max_active_downloads: 2,
+    autorun_program: 'x',
+  }
+  assert.equal(await status('app/setPreferences', { json: JSON.stringify(preferences) }), 200)
+  const { seedingGoal, queue } = await client.request({ command: 'settings' })
+  assert.deepEqual([seedingGoal.ratio, queue.maxDownloads], [1.5, 2])
+  assert.equal((await json('app/preferences')).autorun_program, undefined)
+})
+
+test("a known torrent keeps its trackers, and a category's directory applies", async (t) => {
+  const { send, json, client, downloadDir } = await startApi(t)
+  const { infoHash } = singleFileTorrent()
+  await send('torrents/createCategory', { category: '__proto__', savePath: 'shows' })
+  const urls = `magnet:?xt=urn:btih:${infoHash}`
+  await send('torrents/add', { urls, category: '__proto__' })
+  assert.equal(await (await send('torrents/add', { urls: `${urls}&tr=udp://127.0.0.1:9` })).text(), 'Fails.')
+  await waitForTorrent(client, ({ state }) => state === 'metadata')
+  const [{ save_path, tracker, state, content_path, total_size }] = await json('torrents/info')
+  assert.deepEqual(
+    [save_path, tracker, state, content_path, total_size],
+    [join(downloadDir, 'shows'), '', 'metaDL', '', -1],
+  )
+  assert.deepEqual(Object.keys(await json('torrents/categories')), ['__proto__'])
+})
+
+test("paths keep the user's symbolic links, and file names ignore the display name", async (t) => {
+  const [base, album] = [await makeTempDir(t), twoFileTorrent()]
+  const [files, music] = [join(base, 'files'), join(base, 'music')]
+  for (const { path, data } of album.files) {
+    mkdirSync(dirname(join(base, 'disk/a', path)), { recursive: true })
+    writeFileSync(join(base, 'disk/a', path), data)
+  }
+  symlinkSync('disk', files)
+  symlinkSync('disk/a', music)
+  const { client, send, stop } = await startApi(t, true, base)
+  const resume = new Map([
+    ['qBt-name', Buffer.from('Renamed')],
+    ['save_path', Buffer.from(music)],
+  ])
+  const folders = { defaultFolder: null, folderByCategory: new Map() }
+  await client.request({
+    command: 'import',
+    torrent: parseQbittorrentTorrent(resume, album.torrentFileBytes, 1, folders),
+  })
+  await waitForTorrent(client, isSeeding)
+  await client.request({ command: 'publish', path: join(files, 'a/album/one.flac') })
+  await client.request({ command: 'settings', downloadDir: 'new', incompleteDir: 'temp' })
+  await send('torrents/createCategory', { category: 'music', savePath: music })
+  await send('torrents/add', { urls: ['a', 'b', 'c'].map(magnet).join('\n') })
+  await send('torrents/setLocation', { hashes: 'b'.repeat(40), location: music })
+  await client.request({ command: 'set-category', torrents: ['c'.repeat(40)], category: 'music', move: true })
+  await stop()
+
+  const { json } = await startApi(t, true, base)
+  const rows: Record<string, string>[] = await json('torrents/info?sort=name')
+  assert.deepEqual(
+    rows.map((row) => [row.save_path, row.download_path, row.content_path]),
+    [
+      [music, '', `${music}/album`],
+      [`${files}/new`, `${files}/temp`, ''],
+      [music, '', ''],
+      [music, `${files}/temp`, ''],
+      [`${files}/a/album`, '', `${files}/a/album/one.flac`],
+    ],
+  )
+  assert.equal((await json(`torrents/files?hash=${album.infoHash}`))[0].name, 'album/one.flac')
+  assert.equal((await json(`torrents/properties?hash=${album.infoHash}`)).save_path, music)
+  assert.doesNotMatch(
+    JSON.stringify([await json('sync/maindata'), await json('app/preferences')]),
+    /\/disk\//,
+  )
+})
+
+test("a session ends when its device is revoked, and one device cannot end another's sessions", () => {
+  const [sessions, revocation] = [new LoginSessions(), new AbortController()]
+  const device = { deviceName: 'tool', revokedSignal: revocation.signal }
+  const own = sessions.open(LOCAL_USER_PRINCIPAL, 0)
+  const ids = Array.from({ length: 101 }, () => sessions.open(device, 0))
+  assert.deepEqual(
+    [own, ids[0]!, ids[1]!].map((id) => sessions.use(id, 0)),
+    [LOCAL_USER_PRINCIPAL, null, device],
+  )
+  revocation.abort()
+  assert.deepEqual([sessions.use(ids[1]!, 0), sessions.use(own, 3_600_001)], [null, null])
+})
+
+test('parses multipart bodies with unquoted names and binary content, and rejects a truncated one', () => {
+  const part = (disposition: string, content: string) =>
+    `--b\r\nContent-Disposition: form-data; ${disposition}\r\n\r\n${content}\r\n`
+  const body = Buffer.from(
+    `${part('name=category', 'é')}${part('filename="a"; name="x"', '\0\r\n--')}${part('name="e"', '')}--b--`,
+  )
+  const form = new Form('', 'multipart/form-data; boundary="b"', body)
+  assert.deepEqual([form.text('category'), form.text('e'), form.files.map(String)], ['é', '', ['\0\r\n--']])
+  assert.throws(() => new Form('', 'multipart/form-data; boundary=b', body.subarray(0, -6)), /incomplete/)
+})

@@ -1,0 +1,71 @@
+// The agent as the qBittorrent Web API uses it. Every change is a control command, which is validated like
+// one from a WebSocket.
+
+import type { Logger } from '@skep/cli/log.ts'
+import { type CommandInput, type Results, readCommand, type TorrentRow } from '@skep/wire/agent/control.ts'
+import type { CommandHandler } from '../../session/handlers.ts'
+import type { ControlPortCommandName } from '../../session/state/controlled-agent.ts'
+import { ApiError, type Form } from './form.ts'
+
+type WithoutId<C> = C extends { command: ControlPortCommandName } ? never : Omit<C, 'id'>
+type Request = WithoutId<CommandInput>
+type ResultOf<R extends Request> = R['command'] extends keyof Results ? Results[R['command']] : null
+
+export class Backend {
+  readonly agent: CommandHandler
+  readonly log: Logger
+  /** The tags from `createTags`. Skep stores a label only with its torrents, so a restart forgets these. */
+  readonly createdTags = new Set<string>()
+
+  constructor(agent: CommandHandler, log: Logger) {
+    this.agent = agent
+    this.log = log
+  }
+
+  /** Runs a control command. One for an empty list of torrents does nothing, and resolves to null. */
+  async run<R extends Request>(
+    request: R,
+  ): Promise<R extends { torrents: unknown } ? ResultOf<R> | null : ResultOf<R>> {
+    if ('torrents' in request && request.torrents?.length === 0) return null as never
+    const read = readCommand(JSON.stringify({ ...request, id: 0 }))
+    if (!read.ok) throw new ApiError(400, read.reason)
+    return (await this.agent.runCommand(read.command as never, () => {})) as never
+  }
+
+  /**
+   * Returns the torrents with these hashes, without unknown ones. A hybrid torrent also matches its v2 hash.
+   */
+  findRows(hashes: readonly string[]): TorrentRow[] {
+    if (hashes.includes('all')) return [...this.agent.listTorrentRows()]
+    const wanted = new Set(hashes.map((hash) => hash.toLowerCase().slice(0, 40)))
+    const found = [...wanted].flatMap((hash) => this.agent.findTorrentRow(hash) ?? [])
+    if (found.length === wanted.size) return found
+    return [...this.agent.listTorrentRows()].filter(
+      ({ infoHash, infoHashV2 }) => wanted.has(infoHash) || wanted.has(infoHashV2?.slice(0, 40) ?? infoHash),
+    )
+  }
+
+  /** Returns the torrents of the parameter `hashes`. */
+  rowsOf(form: Form): TorrentRow[] {
+    form.required('hashes')
+    return this.findRows(form.list('hashes', '|'))
+  }
+
+  hashesOf(form: Form): string[] {
+    return this.rowsOf(form).map(({ infoHash }) => infoHash)
+  }
+
+  /** Returns the torrent of the parameter `hash`. Throws a 404 error if there is none. */
+  rowOf(form: Form): TorrentRow {
+    const hash = form.required('hash')
+    const [row] = hash === 'all' ? [] : this.findRows([hash])
+    if (row === undefined) throw new ApiError(404, 'Not Found')
+    return row
+  }
+
+  listTags(): string[] {
+    const tags = new Set(this.createdTags)
+    for (const { labels } of this.agent.listTorrentRows()) for (const label of labels) tags.add(label)
+    return [...tags].sort()
+  }
+}

@@ -1,0 +1,392 @@
+// The endpoints of qBittorrent's Web API v2, by their path below `/api/v2/`. docs/agent/qbittorrent-api.md
+// lists how they differ from qBittorrent's.
+
+import { isAbsolute, join } from 'node:path'
+import type { CommandInput, FilePriority, TorrentRow } from '@skep/wire/agent/control.ts'
+import { type GoalOverrides, labelListSchema } from '@skep/wire/agent/control-fields.ts'
+import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
+import * as v from 'valibot'
+import { readTorrent } from '../../session/sources.ts'
+import { CommandError } from '../../session/state/command-error.ts'
+import type { Backend } from './backend.ts'
+import { ApiError, type Form } from './form.ts'
+import { TorrentListing } from './listing.ts'
+import { parsePreferences, preferencesOf, toRateLimit } from './preferences.ts'
+import {
+  categoryMap,
+  fileFields,
+  GLOBAL_LIMIT,
+  peerFields,
+  serverState,
+  torrentProperties,
+  trackerList,
+} from './views.ts'
+
+/** Version 5.2 changed the responses of `login` and `add`, which many tools do not expect. */
+const APP_VERSION = 'v5.1.4'
+const WEB_API_VERSION = '2.11.4'
+const MAX_CREATED_TAGS = 1000
+const FILE_PRIORITIES: Readonly<Record<number, FilePriority>> = {
+  0: 'skip',
+  1: 'normal',
+  6: 'high',
+  7: 'high',
+}
+
+export type ApiResponse = { readonly type: string; readonly body: string | Uint8Array }
+type Endpoints = Record<string, (form: Form) => unknown>
+export type Endpoint = { readonly needsPost: boolean; respond(form: Form): Promise<ApiResponse> }
+
+export const text = (body: string): ApiResponse => ({ type: 'text/plain; charset=UTF-8', body })
+const jsonText = (body: string): ApiResponse => ({ type: 'application/json', body })
+const json = (value: unknown): ApiResponse => jsonText(JSON.stringify(value))
+
+/** `usesLsd` is true if Local Service Discovery is on. */
+export function createEndpoints(backend: Backend, usesLsd: boolean): ReadonlyMap<string, Endpoint> {
+  const endpoints = new Map<string, Endpoint>()
+  for (const [path, query] of Object.entries(queries(backend, usesLsd)))
+    endpoints.set(path, { needsPost: false, respond: async (form) => await query(form) })
+  const commands = {
+    ...stateCommands(backend),
+    ...optionCommands(backend),
+    ...groupCommands(backend),
+    ...agentCommands(backend),
+  }
+  for (const [path, command] of Object.entries(commands))
+    endpoints.set(path, {
+      needsPost: true,
+      respond: (form) => Promise.try(command, form).then(() => text('')),
+    })
+  endpoints.set('torrents/add', { needsPost: true, respond: (form) => addTorrents(backend, form) })
+  return endpoints
+}
+
+function queries(
+  backend: Backend,
+  usesLsd: boolean,
+): Record<string, (form: Form) => ApiResponse | Promise<ApiResponse>> {
+  const { agent } = backend
+  const listing = new TorrentListing(backend)
+  const listTrackers = async ({ infoHash, private: isPrivate }: TorrentRow) =>
+    trackerList((await backend.run({ command: 'trackers', torrent: infoHash })).trackers, {
+      DHT: !isPrivate && agent.getSettings().dht !== 'off',
+      PeX: !isPrivate,
+      LSD: !isPrivate && usesLsd,
+    })
+  return {
+    'app/version': () => text(APP_VERSION),
+    'app/webapiVersion': () => text(WEB_API_VERSION),
+    'app/buildInfo': () => json({ bitness: 64, skep: agent.getAgentRow().version }),
+    'app/defaultSavePath': () => text(agent.getSettings().downloadDir),
+    'app/preferences': () => json({ ...preferencesOf(agent.getSettings()), lsd: usesLsd }),
+    'transfer/info': () => json(serverState(agent)),
+    'transfer/speedLimitsMode': () => text(agent.getAgentRow().alternative ? '1' : '0'),
+    'transfer/downloadLimit': () => text(String(agent.getAgentRow().downLimit ?? 0)),
+    'transfer/uploadLimit': () => text(String(agent.getAgentRow().upLimit ?? 0)),
+    'sync/maindata': (form) => jsonText(listing.mainData(form.number('rid') ?? 0, Date.now())),
+    'sync/torrentPeers'(form) {
+      const { peers = [] } = agent.getTorrentDetails(backend.rowOf(form).infoHash, ['peers'])!
+      return json({
+        rid: 1,
+        full_update: true,
+        peers: Object.fromEntries(peers.map((peer) => [peer.peer, peerFields(peer)])),
+      })
+    },
+    'torrents/info': async (form) =>
+      jsonText(await listing.info(form, Date.now(), async (row) => (await listTrackers(row)).slice(3))),
+    'torrents/count': () => text(String(backend.findRows(['all']).length)),
+    'torrents/properties': (form) => json(torrentProperties(agent, backend.rowOf(form), Date.now())),
+    'torrents/files'(form) {
+      const { infoHash } = backend.rowOf(form)
+      const { files = [], info } = agent.getTorrentDetails(infoHash, ['files', 'info'])!
+      const indexes = new Set(form.list('indexes', '|').map(Number))
+      const wanted = files.filter(({ file }) => indexes.size === 0 || indexes.has(file))
+      return json(wanted.map((file) => fileFields(file, info!.pathPrefix)))
+    },
+    'torrents/trackers': async (form) => json(await listTrackers(backend.rowOf(form))),
+    'torrents/categories': () => json(categoryMap(agent.getAgentRow().categories)),
+    'torrents/tags': () => json(backend.listTags()),
+    async 'torrents/export'(form) {
+      const { torrent } = await backend.run({
+        command: 'export',
+        torrent: backend.rowOf(form).infoHash,
+        passkeys: true,
+      })
+      return { type: 'application/x-bittorrent', body: Uint8Array.fromBase64(torrent) }
+    },
+  }
+}
+
+/** The commands that start, stop, move and remove torrents. */
+function stateCommands(backend: Backend): Endpoints {
+  const stop = (form: Form) => backend.run({ command: 'pause', torrents: backend.hashesOf(form) })
+  const start = (form: Form, force = false) =>
+    backend.run({ command: 'resume', torrents: backend.hashesOf(form), force })
+  const moveInQueue = (to: 'top' | 'up' | 'down' | 'bottom') => (form: Form) => {
+    const { maxDownloads, maxSeeds } = backend.agent.getSettings().queue
+    if (maxDownloads === null && maxSeeds === null)
+      throw new ApiError(409, 'the queue is off; set a limit with skep agent queue')
+    return backend.run({ command: 'queue', torrents: backend.hashesOf(form), to })
+  }
+  const withMetadata = (form: Form): string[] =>
+    backend.rowsOf(form).flatMap(({ infoHash, totalBytes }) => (totalBytes === null ? [] : infoHash))
+  return {
+    'torrents/stop': stop,
+    'torrents/pause': stop,
+    'torrents/start': start,
+    'torrents/resume': start,
+    'torrents/setForceStart': (form) => start(form, form.boolean('value')),
+    'torrents/recheck': (form) => backend.run({ command: 'verify', torrents: withMetadata(form) }),
+    'torrents/reannounce': (form) => backend.run({ command: 'reannounce', torrents: backend.hashesOf(form) }),
+    async 'torrents/delete'(form) {
+      const removed = await backend.run({
+        command: 'remove',
+        torrents: backend.hashesOf(form),
+        data: form.boolean('deleteFiles'),
+      })
+      if (removed?.keptCount)
+        backend.log.warn(
+          { count: removed.keptCount, first: removed.kept[0] },
+          'kept files of a deleted torrent',
+        )
+    },
+    'torrents/topPrio': moveInQueue('top'),
+    'torrents/increasePrio': moveInQueue('up'),
+    'torrents/decreasePrio': moveInQueue('down'),
+    'torrents/bottomPrio': moveInQueue('bottom'),
+    async 'torrents/setLocation'(form) {
+      const folder = resolveFolder(backend, form.required('location'))
+      if (folder === null) throw new ApiError(400, 'location must not be empty')
+      for (const torrent of backend.hashesOf(form)) await backend.run({ command: 'move', torrent, folder })
+    },
+  }
+}
+
+/** The commands that change the options and trackers of torrents. */
+function optionCommands(backend: Backend): Endpoints {
+  const setLimit = (direction: 'down' | 'up') => (form: Form) =>
+    backend.run({ command: 'limit', torrents: backend.hashesOf(form), [direction]: requiredRateLimit(form) })
+  const editTrackers = (
+    form: Form,
+    edit: Pick<Extract<CommandInput, { command: 'trackers' }>, 'add' | 'remove' | 'replace'>,
+  ) => backend.run({ command: 'trackers', torrent: backend.rowOf(form).infoHash, ...edit })
+  const onlyOff = (name: string, feature: string) => (form: Form) => {
+    if (form.boolean(name)) throw new ApiError(409, `Skep has no switch for ${feature}`)
+  }
+  return {
+    'torrents/setDownloadLimit': setLimit('down'),
+    'torrents/setUploadLimit': setLimit('up'),
+    async 'torrents/setShareLimits'(form) {
+      const limits = parseShareLimits(form)
+      for (const { infoHash, goal } of backend.rowsOf(form))
+        await backend.run({ command: 'set-goal', torrents: [infoHash], goal: { ...goal, ...limits } })
+    },
+    'torrents/filePrio'(form) {
+      const priority = FILE_PRIORITIES[form.number('priority') ?? -1]
+      if (priority === undefined) throw new ApiError(400, 'priority must be 0, 1, 6 or 7')
+      const files = form
+        .required('id')
+        .split('|')
+        .map((id) => ({ file: id === '' ? -1 : Number(id), priority }))
+      return backend.run({ command: 'prioritize', torrent: backend.rowOf(form).infoHash, files })
+    },
+    async 'torrents/toggleSequentialDownload'(form) {
+      for (const { infoHash, sequential } of backend.rowsOf(form))
+        await backend.run({ command: 'prioritize', torrent: infoHash, sequential: !sequential })
+    },
+    async 'torrents/addPeers'(form) {
+      for (const torrent of backend.hashesOf(form))
+        await backend.run({ command: 'add-peers', torrent, peers: form.list('peers', '|') })
+    },
+    'torrents/addTrackers': (form) => editTrackers(form, { add: form.list('urls', '\n') }),
+    // Tools also send the rows of the other peer sources, such as `** [PeX] **`.
+    'torrents/removeTrackers': (form) =>
+      editTrackers(form, { remove: form.list('urls', '|').filter((url) => !url.startsWith('** [')) }),
+    'torrents/editTracker': (form) =>
+      editTrackers(form, { replace: { from: form.required('origUrl'), to: form.required('newUrl') } }),
+    'torrents/setSuperSeeding': onlyOff('value', 'super seeding'),
+    'torrents/setAutoManagement': onlyOff('enable', 'automatic torrent management'),
+  }
+}
+
+/** The commands for categories and tags. A tag is a label in Skep. */
+function groupCommands(backend: Backend): Endpoints {
+  const exists = (name: string): boolean =>
+    backend.agent.getAgentRow().categories!.some((known) => known.name === name)
+  const saveCategory = (mustExist: boolean) => (form: Form) => {
+    const name = form.required('category')
+    if (exists(name) !== mustExist)
+      throw new ApiError(409, `the category ${mustExist ? 'does not exist' : 'already exists'}`)
+    return backend.run({
+      command: 'save-category',
+      name,
+      folder: resolveFolder(backend, form.text('savePath')),
+    })
+  }
+  const removeTags = async (
+    rows: readonly TorrentRow[],
+    shouldRemove: (tag: string) => boolean,
+    add: string[] = [],
+  ) => {
+    for (const { infoHash, labels } of rows) {
+      const remove = labels.filter(shouldRemove)
+      if (add.length + remove.length > 0)
+        await backend.run({ command: 'label', torrents: [infoHash], add, remove })
+    }
+  }
+  return {
+    'torrents/createCategory': saveCategory(false),
+    'torrents/editCategory': saveCategory(true),
+    async 'torrents/removeCategories'(form) {
+      for (const name of form.list('categories', '\n'))
+        if (exists(name)) await backend.run({ command: 'remove-category', name })
+    },
+    'torrents/setCategory'(form) {
+      const category = form.required('category') || null
+      if (category !== null && !exists(category)) throw new ApiError(409, 'the category does not exist')
+      return backend.run({ command: 'set-category', torrents: backend.hashesOf(form), category })
+    },
+    'torrents/addTags': (form) =>
+      backend.run({ command: 'label', torrents: backend.hashesOf(form), add: form.list('tags', ',') }),
+    'torrents/setTags'(form) {
+      const tags = form.list('tags', ',')
+      return removeTags(backend.rowsOf(form), (tag) => !tags.includes(tag), tags)
+    },
+    'torrents/removeTags'(form) {
+      const tags = new Set(form.list('tags', ','))
+      return removeTags(backend.rowsOf(form), (tag) => tags.size === 0 || tags.has(tag))
+    },
+    'torrents/createTags'(form) {
+      for (const tag of form.list('tags', ',')) {
+        const checked = v.safeParse(labelListSchema, [tag])
+        if (!checked.success) throw new ApiError(400, checked.issues[0].message)
+        if (backend.createdTags.size >= MAX_CREATED_TAGS)
+          throw new ApiError(409, `at most ${MAX_CREATED_TAGS} tags can be created`)
+        backend.createdTags.add(tag)
+      }
+    },
+    'torrents/deleteTags'(form) {
+      const tags = new Set(form.list('tags', ','))
+      for (const tag of tags) backend.createdTags.delete(tag)
+      return removeTags(backend.findRows(['all']), (tag) => tags.has(tag))
+    },
+  }
+}
+
+/** The commands that change the agent's settings. */
+function agentCommands(backend: Backend): Endpoints {
+  return {
+    'app/setPreferences'(form) {
+      const { changed, ignored } = parsePreferences(form.required('json'), backend.agent.getSettings())
+      const names = ignored.slice(0, 20).map((name) => name.slice(0, 50))
+      if (names.length > 0)
+        backend.log.warn({ names }, 'ignored qBittorrent preferences that Skep does not have')
+      return backend.run({ command: 'settings', ...changed })
+    },
+    'transfer/setDownloadLimit': (form) => backend.run({ command: 'limit', down: requiredRateLimit(form) }),
+    'transfer/setUploadLimit': (form) => backend.run({ command: 'limit', up: requiredRateLimit(form) }),
+    'transfer/toggleSpeedLimitsMode'() {
+      const { alternative } = backend.agent.getSettings()
+      return backend.run({ command: 'settings', alternative: { ...alternative, on: !alternative.on } })
+    },
+  }
+}
+
+function requiredRateLimit(form: Form): number | null {
+  form.required('limit')
+  return toRateLimit(form.number('limit') ?? 0)
+}
+
+/**
+ * Returns null for an empty path. The agent would resolve a relative path against `--download-dir` instead.
+ */
+const resolveFolder = ({ agent }: Backend, path: string | undefined): string | null =>
+  !path ? null : isAbsolute(path) ? path : join(agent.getSettings().downloadDir, path)
+
+/** Returns the share limits that a form has. A limit that follows the global one is undefined. */
+function parseShareLimits(form: Form): GoalOverrides {
+  const limit = (key: keyof GoalOverrides, name: string, toValue: (limit: number) => number): object => {
+    const value = form.number(name)
+    if (value === undefined) return {}
+    return { [key]: value <= GLOBAL_LIMIT ? undefined : value < 0 ? null : toValue(value) }
+  }
+  const toSeconds = (minutes: number): number => Math.round(minutes * 60)
+  return {
+    ...limit('ratio', 'ratioLimit', (ratio) => ratio),
+    ...limit('seedingSeconds', 'seedingTimeLimit', toSeconds),
+    ...limit('idleSeconds', 'inactiveSeedingTimeLimit', toSeconds),
+  }
+}
+
+/** Returns the fields of the `add` command that the form of `torrents/add` sets, without the source. */
+function parseAddOptions(backend: Backend, form: Form) {
+  const [category, autoTmm] = [form.text('category') || undefined, form.boolean('autoTMM')]
+  const { downloadDir } = backend.agent.getSettings()
+  const categoryFolder = backend.agent.getAgentRow().categories!.find(({ name }) => name === category)?.folder
+  const folder = autoTmm
+    ? (categoryFolder ?? join(downloadDir, category ?? ''))
+    : (resolveFolder(backend, form.text('savepath')) ?? (autoTmm === false ? downloadDir : undefined))
+  const isStopped = form.boolean('stopped') || form.boolean('paused')
+  const stopsAfterMetadata = /^(MetadataReceived|FilesChecked)$/.test(form.text('stopCondition') ?? '')
+  return {
+    command: 'add',
+    merge: false,
+    start: isStopped ? 'paused' : stopsAfterMetadata ? 'metadata' : form.boolean('forced') ? 'forced' : 'now',
+    folder,
+    category,
+    incompleteDir:
+      form.boolean('useDownloadPath') === false
+        ? null
+        : (resolveFolder(backend, form.text('downloadPath')) ?? undefined),
+    labels: form.list('tags', ','),
+    goal: parseShareLimits(form),
+    sequential: form.boolean('sequentialDownload'),
+  } as const
+}
+
+/** Throws unless the requested content layout is the one that every torrent of the form has by itself. */
+function checkContentLayout(form: Form): void {
+  const layout = form.text('contentLayout') ?? (form.boolean('root_folder') === false ? 'NoSubfolder' : '')
+  if (layout !== 'Subfolder' && layout !== 'NoSubfolder') return
+  const hasLayout = (bytes: Buffer): boolean =>
+    readTorrent(bytes).file?.contents.folder === (layout === 'Subfolder')
+  if (form.list('urls', '\n').length > 0 || !form.files.every(hasLayout))
+    throw new ApiError(
+      409,
+      `cannot apply the content layout ${layout}: Skep keeps a torrent's original layout`,
+    )
+}
+
+/** Adds files and links. As in qBittorrent, the response is `Ok.` if at least one of them is new. */
+async function addTorrents(backend: Backend, form: Form): Promise<ApiResponse> {
+  checkContentLayout(form)
+  const options = parseAddOptions(backend, form)
+  const [down, up] = [toRateLimit(form.number('dlLimit') ?? 0), toRateLimit(form.number('upLimit') ?? 0)]
+  const sources = [
+    ...form.files.map((bytes) => ({ kind: 'torrent', torrent: bytes.toString('base64') }) as const),
+    ...form.list('urls', '\n').map((url) =>
+      /^https?:/i.test(url)
+        ? ({ kind: 'url', url } as const)
+        : ({
+            kind: 'magnet',
+            magnet: /^magnet:/i.test(url) ? url : `magnet:?xt=urn:btih:${readInfoHash(url)}`,
+          } as const),
+    ),
+  ]
+  let [addedCount, failure] = [0, null as Error | null]
+  for (const source of sources)
+    try {
+      const { infoHash, known, metadataAdded } = await backend.run({ ...options, source })
+      if (!known || metadataAdded) addedCount++
+      if (!known && (down ?? up) !== null)
+        await backend.run({ command: 'limit', torrents: [infoHash], down, up })
+    } catch (error) {
+      if (!(error instanceof CommandError)) throw error
+      backend.log.warn({ reason: error.message }, 'cannot add a torrent from the qBittorrent API')
+      if (error.code === 'forbidden') failure ??= error
+      else if (source.kind === 'torrent')
+        failure ??= error.code === 'malformed' ? new ApiError(415, error.message) : error
+    }
+  if (addedCount === 0 && failure !== null) throw failure
+  return text(addedCount > 0 ? 'Ok.' : 'Fails.')
+}

@@ -1,0 +1,248 @@
+// Converts the agent's status to the JSON objects of qBittorrent's Web API 2.11.4. Times are Unix seconds,
+// and the time limits of seeding are minutes. Fields that Skep does not track are left out.
+
+import { join } from 'node:path'
+import type { Category, FileRow, PeerRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
+import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
+import { effectiveGoal, hasAllWantedData, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
+import type { CommandHandler } from '../../session/handlers.ts'
+
+const UNKNOWN_ETA_SECONDS = 8_640_000
+/** The values of a share limit that mean "use the global limit" and "no limit". */
+export const GLOBAL_LIMIT = -2
+export const NO_LIMIT = -1
+
+const toSeconds = (ms: number): number => Math.floor(ms / 1000)
+
+/**
+ * Converts a limit of a seeding goal. Rounding down makes a torrent that has stopped appear to have reached
+ * it.
+ */
+export const toShareLimit = (limit: number | null | undefined, unit = 0): number =>
+  limit === undefined
+    ? GLOBAL_LIMIT
+    : limit === null
+      ? NO_LIMIT
+      : unit === 0
+        ? limit
+        : Math.floor(limit / unit)
+
+function stateOf(row: TorrentRow): string {
+  const { state, problem, forced } = row
+  const phase = hasAllWantedData(row) ? 'UP' : 'DL'
+  if (state === 'checking') return phase === 'UP' && row.finalFolder !== null ? 'moving' : `checking${phase}`
+  if (state === 'failed') return / (is|are) missing/.test(problem ?? '') ? 'missingFiles' : 'error'
+  if (state === 'paused') return `stopped${phase}`
+  if (problem !== null) return 'error'
+  if (state === 'queued') return `queued${phase}`
+  if (row.totalBytes === null) return forced ? 'forcedMetaDL' : 'metaDL'
+  if (forced) return `forced${phase}`
+  if (phase === 'UP') return row.upBytesPerSecond > 0 ? 'uploading' : 'stalledUP'
+  return row.downBytesPerSecond > 0 ? 'downloading' : 'stalledDL'
+}
+
+/** Returns the fields of a torrent in `torrents/info` that change only when its status row does. */
+export function torrentFields(row: TorrentRow, globalGoal: SeedingGoal, announceUrls: readonly string[]) {
+  const { infoHash, infoHashV2, name, folder, finalFolder, totalBytes, goal: own } = row
+  const goal = effectiveGoal(globalGoal, own)
+  const infoHashV1 = infoHashV2?.startsWith(infoHash) ? '' : infoHash
+  const topic = infoHashV1 === '' ? `btmh:1220${infoHashV2}` : `btih:${infoHashV1}`
+  const trackers = announceUrls.map((url) => `&tr=${encodeURIComponent(url.toWellFormed())}`).join('')
+  // Until a torrent has started, its path is the one that it will try first.
+  const path = row.path ?? (totalBytes === null ? '' : join(folder, name.replaceAll(/\/|^\.\.?$|^$/g, '_')))
+  return {
+    hash: infoHash,
+    infohash_v1: infoHashV1,
+    infohash_v2: infoHashV2 ?? '',
+    name,
+    magnet_uri: `magnet:?xt=urn:${topic}&dn=${encodeURIComponent(name.toWellFormed())}${trackers}`,
+    state: stateOf(row),
+    has_metadata: totalBytes !== null,
+    private: row.private,
+    size: row.sizeBytes,
+    total_size: totalBytes ?? -1,
+    progress: row.progress,
+    amount_left: row.leftBytes,
+    completed: row.sizeBytes - row.leftBytes,
+    downloaded: row.downloadedBytes,
+    uploaded: row.uploadedBytes,
+    ratio: shareRatioOf(row),
+    dlspeed: row.downBytesPerSecond,
+    upspeed: row.upBytesPerSecond,
+    dl_limit: row.downLimit ?? 0,
+    up_limit: row.upLimit ?? 0,
+    num_seeds: row.connectedSeeds,
+    num_leechs: row.peers - row.connectedSeeds,
+    num_complete: row.seeders ?? 0,
+    num_incomplete: row.leechers ?? 0,
+    category: row.category ?? '',
+    tags: row.labels.toSorted().join(', '),
+    save_path: finalFolder ?? folder,
+    download_path: finalFolder === null ? '' : folder,
+    content_path: path,
+    tracker: announceUrls[0] ?? '',
+    trackers_count: announceUrls.length,
+    priority: hasAllWantedData(row) ? 0 : (row.queuePosition ?? 0),
+    force_start: row.forced,
+    seq_dl: row.sequential,
+    auto_tmm: false,
+    f_l_piece_prio: false,
+    super_seeding: false,
+    ratio_limit: toShareLimit(own.ratio),
+    seeding_time_limit: toShareLimit(own.seedingSeconds, 60),
+    inactive_seeding_time_limit: toShareLimit(own.idleSeconds, 60),
+    max_ratio: toShareLimit(goal.ratio),
+    max_seeding_time: toShareLimit(goal.seedingSeconds, 60),
+    max_inactive_seeding_time: toShareLimit(goal.idleSeconds, 60),
+    added_on: toSeconds(row.addedAt),
+    completion_on: toSeconds(row.completedAt ?? 0),
+    last_activity: toSeconds(row.lastActiveAt ?? row.addedAt),
+  }
+}
+export type TorrentFields = ReturnType<typeof torrentFields>
+
+/** Returns the fields of a torrent that change with the time. */
+export function timeFields(row: TorrentRow, globalGoal: SeedingGoal, nowMs: number) {
+  const seconds = seedingSecondsOf(row, nowMs)
+  const limit = row.state === 'seeding' ? effectiveGoal(globalGoal, row.goal).seedingSeconds : null
+  const eta = limit === null ? (row.secondsLeft ?? UNKNOWN_ETA_SECONDS) : Math.max(0, limit - seconds)
+  // Skep does not count the time spent downloading. The time until the last transfer is an upper bound.
+  const downloadSeconds = toSeconds((row.completedAt ?? row.lastActiveAt ?? row.addedAt) - row.addedAt)
+  return {
+    seeding_time: seconds,
+    time_active: seconds + Math.max(0, downloadSeconds),
+    eta: Math.min(eta, UNKNOWN_ETA_SECONDS),
+  }
+}
+
+/** Returns the response of `torrents/properties`. */
+export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs: number): object {
+  const {
+    info,
+    pieces,
+    trackers = [],
+  } = agent.getTorrentDetails(row.infoHash, ['info', 'pieces', 'trackers'])!
+  const { seedingGoal } = agent.getSettings()
+  const fields = torrentFields(agent.withGivenPaths(row), seedingGoal, [])
+  const { hash, name, infohash_v1, infohash_v2, save_path, download_path, total_size, has_metadata } = fields
+  const { seeding_time, time_active, eta } = timeFields(row, seedingGoal, nowMs)
+  const nextAnnounceAt = trackers.find(({ nextAt }) => nextAt !== null)?.nextAt ?? nowMs
+  let piecesHave = 0
+  for (let byte of Uint8Array.fromBase64(pieces?.have ?? '')) for (; byte > 0; byte &= byte - 1) piecesHave++
+  return {
+    ...{ hash, name, infohash_v1, infohash_v2, save_path, download_path, total_size, has_metadata },
+    ...{ seeding_time, time_elapsed: time_active, eta, private: row.private, is_private: row.private },
+    comment: info?.comment ?? '',
+    created_by: info?.createdBy ?? '',
+    creation_date: info?.createdAt ? toSeconds(info.createdAt) : -1,
+    addition_date: fields.added_on,
+    completion_date: fields.completion_on || -1,
+    piece_size: info?.pieceLengthBytes ?? 0,
+    pieces_num: info?.piecesCount ?? 0,
+    pieces_have: piecesHave,
+    share_ratio: fields.ratio,
+    total_downloaded: row.downloadedBytes,
+    total_uploaded: row.uploadedBytes,
+    dl_speed: row.downBytesPerSecond,
+    up_speed: row.upBytesPerSecond,
+    dl_limit: row.downLimit ?? -1,
+    up_limit: row.upLimit ?? -1,
+    nb_connections: row.peers,
+    seeds: fields.num_seeds,
+    seeds_total: fields.num_complete,
+    peers: fields.num_leechs,
+    peers_total: fields.num_incomplete,
+    reannounce: Math.max(0, toSeconds(nextAnnounceAt - nowMs)),
+  }
+}
+
+const FILE_PRIORITY_NUMBERS = { skip: 0, low: 1, normal: 1, high: 6 } as const
+
+/** Returns a row of `torrents/files`. `prefix` is the torrent's directory with a slash, or empty. */
+export const fileFields = (
+  { file, path, savedAs, sizeBytes, progress, priority }: FileRow,
+  prefix: string,
+) => ({
+  index: file,
+  name: savedAs ?? prefix + path,
+  size: sizeBytes,
+  progress,
+  priority: FILE_PRIORITY_NUMBERS[priority],
+})
+
+const TRACKER_STATUS_NUMBERS = { waiting: 1, working: 2, announcing: 3, failing: 4 } as const
+
+/** Returns the response of `torrents/trackers`. Its first three rows stand for the other peer sources. */
+export function trackerList(
+  trackers: readonly TrackerRow[],
+  usesSource: Record<'DHT' | 'PeX' | 'LSD', boolean>,
+) {
+  const unknown = { msg: '', num_peers: -1, num_seeds: -1, num_leeches: -1, num_downloaded: -1 }
+  return [
+    ...Object.entries(usesSource).map(([name, isOn]) => ({
+      ...unknown,
+      url: `** [${name}] **`,
+      tier: -1,
+      status: isOn ? 2 : 0,
+    })),
+    ...trackers.map(({ url, tier, state, problem, lastEndpoint, seeders, leechers }) => ({
+      ...unknown,
+      ...(lastEndpoint !== null && { num_seeds: seeders, num_leeches: leechers }),
+      url,
+      tier,
+      status: TRACKER_STATUS_NUMBERS[state],
+      msg: problem ?? '',
+    })),
+  ]
+}
+
+export function peerFields(peer: PeerRow): object {
+  const at = peer.peer.lastIndexOf(':')
+  const flags = { D: peer.downloading, U: peer.uploading, I: peer.incoming, E: peer.encrypted, P: peer.utp }
+  return {
+    ip: peer.peer.slice(0, at).replaceAll(/[[\]]/g, ''),
+    port: Number(peer.peer.slice(at + 1)),
+    client: peer.client,
+    connection: peer.utp ? 'μTP' : 'BT',
+    flags: Object.entries(flags)
+      .flatMap(([flag, isSet]) => (isSet ? flag : []))
+      .join(' '),
+    flags_desc: '',
+    country_code: '',
+    progress: peer.progress,
+    dl_speed: peer.downBytesPerSecond,
+    up_speed: peer.upBytesPerSecond,
+    downloaded: peer.downloadedBytes,
+    uploaded: peer.uploadedBytes,
+  }
+}
+
+export const categoryMap = (categories: readonly Category[] = []): object =>
+  Object.fromEntries(categories.map(({ name, folder }) => [name, { name, savePath: folder ?? '' }]))
+
+/** Returns the response of `transfer/info`, which is also the `server_state` of `sync/maindata`. */
+export function serverState(agent: CommandHandler): object {
+  const [row, totals, { queue }] = [agent.getAgentRow(), agent.getTransferTotals(), agent.getSettings()]
+  let [downloaded, uploaded, peers] = [0, 0, 0]
+  for (const torrent of agent.listTorrentRows()) {
+    downloaded += torrent.downloadedBytes
+    uploaded += torrent.uploadedBytes
+    peers += torrent.peers
+  }
+  return {
+    connection_status: row.reachability.state === 'reachable' ? 'connected' : 'firewalled',
+    dht_nodes: row.dhtNodes ?? 0,
+    dl_info_data: totals.downloadedBytes,
+    up_info_data: totals.uploadedBytes,
+    dl_info_speed: row.downBytesPerSecond,
+    up_info_speed: row.upBytesPerSecond,
+    dl_rate_limit: row.downLimit ?? 0,
+    up_rate_limit: row.upLimit ?? 0,
+    alltime_dl: downloaded,
+    alltime_ul: uploaded,
+    total_peer_connections: peers,
+    free_space_on_disk: row.freeBytes ?? -1,
+    queueing: queue.maxDownloads !== null || queue.maxSeeds !== null,
+    use_alt_speed_limits: row.alternative,
+  }
+}

@@ -1,0 +1,270 @@
+// Reads a qBittorrent profile. Each torrent has libtorrent's resume data, with qBittorrent's own fields, and
+// a .torrent file without trackers. They are stored in the directory BT_backup or in the database
+// torrents.db.
+
+import { copyFileSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { basename, isAbsolute, join } from 'node:path'
+import type { FilePriority } from '@skep/wire/agent/control.ts'
+import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
+import type { ImportedTorrent } from '@skep/wire/agent/import.ts'
+import type { Bencode } from '@skep/wire/bittorrent/bencode.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type { Dictionary } from '@skep/wire/bittorrent/file-names.ts'
+import { displayName, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
+import * as v from 'valibot'
+import { parseMagnetLink, readTorrent, type TorrentSource } from '../../session/sources.ts'
+import { bitfieldByteLength, hasBit } from '../../torrent/state/bitfield.ts'
+import {
+  asBytes,
+  asCount,
+  asList,
+  asRateLimit,
+  asText,
+  asTexts,
+  asTime,
+  commandSourceOf,
+  decodeResumeFile,
+  lastKnownWriteAt,
+  NO_PROGRESS,
+  type PieceTest,
+  type Profile,
+  ProfileError,
+  type Progress,
+  progressOf,
+} from './saved-torrent.ts'
+
+const INCOMPLETE_FILE_SUFFIX = '.!qB'
+/** The data and configuration directories below a directory that the user may name. */
+const PROFILE_LAYOUTS = [
+  ['qBittorrent/data', 'qBittorrent/config'],
+  ['data', 'config'],
+  ['.local/share/qBittorrent', '.config/qBittorrent'],
+  ['qBittorrent', 'qBittorrent'],
+  ['.', '.'],
+  ['.', '../config'],
+  ['.', '../../../.config/qBittorrent'],
+] as const
+
+type Folders = {
+  readonly defaultFolder: string | null
+  readonly folderByCategory: Profile['folderByCategory']
+}
+
+/** Returns the profile at `path`, or null if there is none. */
+export function readQbittorrentProfile(path: string): Profile | null {
+  const base = basename(path) === 'BT_backup' ? join(path, '..') : path
+  const layouts = PROFILE_LAYOUTS.map(
+    ([data, config]) => [join(base, data), join(base, config)] as const,
+  ).filter(([data]) => existsSync(join(data, 'BT_backup')) || existsSync(join(data, 'torrents.db')))
+  const [data, config] =
+    layouts.find(([, at]) => existsSync(join(at, 'qBittorrent.conf'))) ?? layouts[0] ?? []
+  if (data === undefined || config === undefined) return null
+  const settings = readTextIfExists(join(config, 'qBittorrent.conf'))
+  const setting = (name: string): string | null =>
+    new RegExp(`^Session\\\\${name}="?(.*?)"?\\r?$`, 'm').exec(settings)?.[1] || null
+  const defaultFolder = setting('DefaultSavePath')
+  const folderByCategory = parseCategories(readTextIfExists(join(config, 'categories.json')), defaultFolder)
+  const usesDatabase = setting('ResumeDataStorageType') === 'SQLite' || !existsSync(join(data, 'BT_backup'))
+  const folders = { defaultFolder, folderByCategory }
+  return {
+    clientName: 'qBittorrent',
+    peerPort: Number(setting('Port')) || null,
+    folderByCategory,
+    torrents: usesDatabase
+      ? listDatabase(join(data, 'torrents.db'), folders)
+      : listDirectory(join(data, 'BT_backup'), folders),
+  }
+}
+
+const readTextIfExists = (path: string): string => (existsSync(path) ? readFileSync(path, 'utf8') : '')
+
+const CategoriesFile = v.pipe(
+  v.string(),
+  v.parseJson(),
+  v.record(v.string(), v.object({ save_path: v.optional(v.string(), '') })),
+)
+
+/** Parses categories.json. A category without a path uses its name, below the default directory. */
+export function parseCategories(text: string, defaultFolder: string | null): Profile['folderByCategory'] {
+  const parsed = v.safeParse(CategoriesFile, text || '{}')
+  if (!parsed.success) throw new ProfileError(`categories.json is damaged: ${parsed.issues[0].message}`)
+  return new Map(
+    Object.entries(parsed.output).map(([name, { save_path: path }]) => [
+      name,
+      isAbsolute(path) ? path : defaultFolder && join(defaultFolder, path || name),
+    ]),
+  )
+}
+
+function listDirectory(directory: string, folders: Folders): Profile['torrents'] {
+  const ids = new Set(
+    readdirSync(directory).flatMap((name) => /^(\w{40})\.fastresume$/.exec(name)?.[1] ?? []),
+  )
+  const queued = new Set(
+    readTextIfExists(join(directory, 'queue'))
+      .split(/\s+/)
+      .filter((id) => ids.has(id)),
+  )
+  return Array.from(queued.union(ids), (id) => ({
+    id,
+    read() {
+      const [resumePath, torrentPath] = [
+        join(directory, `${id}.fastresume`),
+        join(directory, `${id}.torrent`),
+      ]
+      const savedAtMs = statSync(resumePath).mtimeMs
+      const torrent = existsSync(torrentPath) ? readFileSync(torrentPath) : null
+      return parseQbittorrentTorrent(decodeResumeFile(readFileSync(resumePath)), torrent, savedAtMs, folders)
+    },
+  }))
+}
+
+/** The columns of torrents.db that hold what a resume file has in these fields. */
+const COLUMN_BY_RESUME_FIELD = {
+  'qBt-name': 'name',
+  'qBt-category': 'category',
+  'qBt-savePath': 'target_save_path',
+  'qBt-ratioLimit': 'ratio_limit',
+  'qBt-seedingTimeLimit': 'seeding_time_limit',
+  'qBt-inactiveSeedingTimeLimit': 'inactive_seeding_time_limit',
+  paused: 'stopped',
+}
+
+function listDatabase(path: string, folders: Folders): Profile['torrents'] {
+  // SQLite creates files next to a database even to read it, so open a copy.
+  const copy = mkdtempSync(join(tmpdir(), 'skep-import-'))
+  try {
+    const suffixes = existsSync(`${path}-wal`) ? ['', '-wal'] : ['']
+    const savedAtMs = Math.max(...suffixes.map((suffix) => statSync(path + suffix).mtimeMs))
+    for (const suffix of suffixes) copyFileSync(path + suffix, join(copy, `db${suffix}`))
+    using database = new (process.getBuiltinModule('node:sqlite').DatabaseSync)(join(copy, 'db'))
+    const toBencode = (value: unknown): Bencode =>
+      typeof value === 'string' ? Buffer.from(value) : ((value as Bencode | null) ?? [])
+    return database
+      .prepare('SELECT * FROM torrents ORDER BY queue_position')
+      .all()
+      .map((row) => ({
+        id: String(row.torrent_id),
+        read() {
+          const resume = new Map(decodeResumeFile(asBytes(toBencode(row.libtorrent_resume_data))))
+          for (const [field, column] of Object.entries(COLUMN_BY_RESUME_FIELD))
+            resume.set(field, toBencode(row[column]))
+          resume.set(
+            'qBt-tags',
+            String(row.tags ?? '')
+              .split(',')
+              .map(toBencode),
+          )
+          resume.set('auto_managed', Number(!row.stopped && row.operating_mode !== 'Forced'))
+          const torrent = asBytes(toBencode(row.metadata))
+          return parseQbittorrentTorrent(resume, torrent.length > 0 ? torrent : null, savedAtMs, folders)
+        },
+      }))
+  } finally {
+    rmSync(copy, { recursive: true })
+  }
+}
+
+/** Converts a torrent's resume data and its .torrent file, which a magnet link may still lack. */
+export function parseQbittorrentTorrent(
+  resume: Dictionary,
+  torrentFile: Uint8Array | null,
+  savedAtMs: number,
+  { defaultFolder, folderByCategory }: Folders,
+): ImportedTorrent {
+  const source = torrentFile === null ? magnetSourceOf(resume) : readTorrent(torrentFile)
+  const { files, pieces, isComplete, isTrusted } = readProgress(resume, source.file?.contents ?? null)
+  const category = asText(resume.get('qBt-category')) || null
+  const currentFolder = asText(resume.get('save_path'))
+  // With automatic torrent management, the category determines the final directory.
+  const finalFolder =
+    asText(resume.get('qBt-savePath')) || (category === null ? defaultFolder : folderByCategory.get(category))
+  const addedAt = asTime(resume.get('added_time')) ?? Math.floor(savedAtMs)
+  const completedAt = isComplete ? (asTime(resume.get('completed_time')) ?? addedAt) : null
+  const isManual = asCount(resume.get('auto_managed')) === 0
+  return {
+    source: commandSourceOf(source),
+    name: displayName(asText(resume.get('qBt-name')) || source.name || 'unnamed'),
+    folder: isComplete ? currentFolder : finalFolder || currentFolder,
+    searchFolders: [currentFolder],
+    files,
+    incompleteSuffix: INCOMPLETE_FILE_SUFFIX,
+    pieces,
+    // In seed mode ("Skip hash check"), nothing has checked the files.
+    trustedUntil:
+      !isTrusted || asCount(resume.get('seed_mode')) > 0 ? 0 : lastKnownWriteAt(completedAt, savedAtMs),
+    tiers: resume.has('trackers')
+      ? asList(resume.get('trackers'))
+          .map(asTexts)
+          .filter(({ length }) => length > 0)
+      : source.tiers.map((urls) => [...urls]),
+    webSeeds: resume.has('url-list') ? asTexts(resume.get('url-list')) : [...source.webSeeds],
+    category,
+    labels: asTexts(resume.get('qBt-tags')),
+    goal: readGoal(resume),
+    paused: isManual && asCount(resume.get('paused')) > 0,
+    forced: isManual && asCount(resume.get('paused')) === 0,
+    sequential: asCount(resume.get('sequential_download')) > 0,
+    downLimit: asRateLimit(resume.get('download_rate_limit')),
+    upLimit: asRateLimit(resume.get('upload_rate_limit')),
+    downloadedBytes: asCount(resume.get('total_downloaded')),
+    uploadedBytes: asCount(resume.get('total_uploaded')),
+    seedingSeconds: Math.max(asCount(resume.get('seeding_time')), asCount(resume.get('finished_time'))),
+    addedAt,
+    completedAt,
+  }
+}
+
+function magnetSourceOf(resume: Dictionary): TorrentSource {
+  if (asBytes(resume.get('pieces')).length > 0) throw new ProfileError('its .torrent file is missing')
+  const [infoHashV1 = null, infoHashV2 = null] = ['info-hash', 'info-hash2'].map((key) => {
+    const hash = asBytes(resume.get(key))
+    return hash.some((byte) => byte !== 0) ? hash : null
+  })
+  return parseMagnetLink(magnetLink({ infoHashV1, infoHashV2, name: asText(resume.get('name')) }))
+}
+
+function readProgress(resume: Dictionary, contents: Contents | null): Progress {
+  if (contents === null) return NO_PROGRESS
+  const [paths, priorities] = [asList(resume.get('mapped_files')), asList(resume.get('file_priority'))]
+  let nextIndex = 0
+  const files = contents.files.map(({ lengthBytes }) => {
+    const index = nextIndex++
+    // libtorrent counts the gap after a file of a v2-only torrent as a pad file.
+    if (contents.infoHashV1 === null && lengthBytes % contents.pieceLengthBytes !== 0) nextIndex++
+    const path = asText(paths[index]).replace(/\.!qB$/, '')
+    return { path: path || null, priority: toFilePriority(priorities[index]) }
+  })
+  return progressOf(contents, files, readPieces(resume, contents), asTime(resume.get('completed_time')))
+}
+
+function readPieces(resume: Dictionary, { piecesCount }: Contents): PieceTest {
+  const [version, pieces] = [resume.get('file-version'), asBytes(resume.get('pieces'))]
+  if (version !== 1 && version !== 2) return null
+  if (pieces.length === 0) return () => false
+  // libtorrent 2.0 stores one byte per piece. Its lowest bit means that the piece is on disk.
+  if (version === 1) return pieces.length === piecesCount ? (piece) => (pieces[piece]! & 1) === 1 : null
+  // libtorrent 2.1 stores a bitfield.
+  return pieces.length === bitfieldByteLength(piecesCount) ? (piece) => hasBit(pieces, piece) : null
+}
+
+/** qBittorrent uses 0 for "do not download", 1 or 4 for normal, 6 for high and 7 for maximum. */
+const toFilePriority = (value: Bencode | undefined): FilePriority =>
+  value === 0 ? 'skip' : asCount(value) > 4 ? 'high' : 'normal'
+
+function readGoal(resume: Dictionary): GoalOverrides {
+  const goal: GoalOverrides = {}
+  // Ratios are in thousandths and times in minutes. -1 means no limit, and -2 means the global limit.
+  for (const [name, field, divisor, factor] of [
+    ['ratio', 'qBt-ratioLimit', 1000, 1],
+    ['seedingSeconds', 'qBt-seedingTimeLimit', 1, 60],
+    ['idleSeconds', 'qBt-inactiveSeedingTimeLimit', 1, 60],
+  ] as const) {
+    const value = resume.get(field)
+    if (typeof value !== 'number') continue
+    if (value >= 0) goal[name] = (value * factor) / divisor
+    else if (value / divisor === -1) goal[name] = null
+  }
+  return goal
+}

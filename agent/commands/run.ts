@@ -1,0 +1,118 @@
+// Runs `skep agent`, a headless BitTorrent client that is controlled through its control port. Any startup
+// failure ends the process with a message and a specific exit code.
+
+import { readFileSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { ExitError, newCommand } from '@skep/cli/command.ts'
+import { INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { type Logger, openLogger } from '@skep/cli/log.ts'
+import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
+import { originalUmask } from '@skep/cli/process-setup.ts'
+import { catchSignals, ForcedExitError } from '@skep/cli/signals.ts'
+import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
+import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { SUBCOMMANDS } from '../commands/commands.ts'
+import { formatPairingInstructions } from '../commands/pair.ts'
+import { DataDirInUseError, openAgent } from '../startup/agent.ts'
+import {
+  AGENT_OPTION_TABLE,
+  colocatedAnnounceUrls,
+  colocatedClusterFromEnv,
+  colocatedTrackerApiUrls,
+} from '../startup/options.ts'
+import { PortInUseError } from '../startup/ports.ts'
+
+/** Shutdown timeout in milliseconds. Final announces and disk flushes normally take a few seconds at most. */
+const SHUTDOWN_TIMEOUT_MS = 12_000
+const HELP_COMMAND_COLUMN_WIDTH = 12
+
+export async function runAgent(args: string[]): Promise<number> {
+  const command = addFlags(
+    newCommand('skep agent', `Run a headless BitTorrent client.\n${formatCommandList()}`),
+    AGENT_OPTION_TABLE,
+  )
+  command.usage('[options]\n       skep agent <command> [options]')
+  await command.parseAsync(args, { from: 'user' })
+  const { config: parsed, sources, configText } = resolveConfig(command, AGENT_OPTION_TABLE, process.env)
+  if (configText !== null) {
+    process.stdout.write(configText)
+    return OK
+  }
+  const config = { ...parsed, trackers: [...parsed.trackers, ...colocatedAnnounceUrls(process.env)] }
+  process.title = 'skep agent'
+  // Limit heap growth. Otherwise V8 keeps 60 MB of garbage while idle after a burst. Blocks are stored
+  // off-heap.
+  setFlagsFromString('--semi-space-growth-factor=1 --heap-growing-percent=20')
+  // Downloads follow the user's umask. The agent's private files have explicit modes.
+  process.umask(originalUmask)
+  const log = openLogger({ level: config.logLevel, format: config.logFormat, name: config.name ?? 'agent' })
+  // Log unhandled rejections instead of exiting, so that a bug that affects one torrent spares the others.
+  process.on('unhandledRejection', (err) =>
+    log.error({ err }, 'a background task failed; please report this bug'),
+  )
+  const signals = catchSignals()
+  const isOptionAtDefault = (key: keyof typeof config): boolean => sources.get(key) === 'default'
+  try {
+    const { stop, issuePairingOffer, ...endpoints } = await openAgent({
+      config,
+      isOptionAtDefault,
+      version: readPackageVersion(),
+      log,
+      trackerApiUrls: colocatedTrackerApiUrls(process.env),
+      colocatedCluster: colocatedClusterFromEnv(process.env),
+    })
+    log.info({ ...endpoints, pid: process.pid }, 'ready')
+    collectGarbageAfterStartup()
+    // Build the pairing instructions for the IPC message that tells `skep start` that the agent is ready.
+    const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)
+    const dataDirFlags = isDefaultDataDir ? [] : ['--data-dir', config.dataDir]
+    const newCodeHint = `${skepCommand()} ${quoteShellWords(['agent', 'pair', ...dataDirFlags])}`
+    const display = { hasColors: true, newCodeHint }
+    process.send?.({ ...endpoints, invitation: formatPairingInstructions(issuePairingOffer(), display) })
+    log.info({ reason: await signals.first }, 'shutting down; notifying trackers')
+    const timeout = setTimeout(SHUTDOWN_TIMEOUT_MS, true, { ref: false })
+    if (await Promise.race([stop().then(() => false), signals.second, timeout]))
+      log.warn(
+        `shutdown timed out after ${SHUTDOWN_TIMEOUT_MS / 1000} s; files will be rechecked at the next start`,
+      )
+    log.info('stopped')
+    return OK
+  } catch (error) {
+    return logFatalAndGetExitCode(error, log)
+  }
+}
+
+/** Formats the subcommand list like commander does, for display above the options in the help text. */
+const formatCommandList = (): string =>
+  [
+    '\nCommands for a running agent (each has its own --help):',
+    ...SUBCOMMANDS.map(({ name, summary }) => `  ${name.padEnd(HELP_COMMAND_COLUMN_WIDTH)}${summary}`),
+  ].join('\n')
+
+/** Logs a fatal error and returns the exit code for its cause. */
+function logFatalAndGetExitCode(error: unknown, log: Logger): number {
+  const { code, syscall, message } = error as NodeJS.ErrnoException
+  if (error instanceof ForcedExitError) {
+    log.fatal(message)
+    return OK + 130
+  }
+  if (error instanceof PortInUseError) {
+    log.fatal(message)
+    return UNAVAILABLE
+  }
+  if (error instanceof ExitError) {
+    log.fatal(message)
+    return error.exitCode
+  }
+  if (error instanceof DataDirInUseError || syscall !== undefined) {
+    log.fatal(message)
+    return code === 'ENOSPC' ? TEMPORARY : code === 'EACCES' || code === 'EROFS' ? NO_PERMISSION : IO
+  }
+  log.fatal({ err: error }, 'the agent crashed; please report this bug')
+  return INTERNAL
+}
+
+const readPackageVersion = (): string =>
+  JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8')).version

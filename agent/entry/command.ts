@@ -1,8 +1,0 @@
-// Entry point of `skep agent`. If the first argument is a subcommand, it is sent to a running agent;
-// otherwise an agent starts. Imports are lazy because loading the agent takes longer than running a
-// subcommand.
-
-export const agentCommand = async (args: string[]): Promise<number> =>
-  args[0]?.startsWith('-') === false
-    ? await (await import('../commands/commands.ts')).runAgentCommands(args)
-    : await (await import('./main.ts')).runAgent(args)

@@ -1,0 +1,323 @@
+// One dataset on this agent. It works in the background towards the state that the operator has set: it
+// fetches and publishes a version, downloads one, makes it visible and deletes old ones.
+
+import { rename } from 'node:fs/promises'
+import { join } from 'node:path'
+import type {
+  DatasetFailure,
+  DatasetFetchRow,
+  DatasetRow,
+  DatasetSource,
+  DatasetSpec,
+} from '@skep/wire/agent/datasets.ts'
+import { INTERNAL_ORIGIN_HINT } from '../../discovery/dataset-access.ts'
+import { writeFileAtomic } from '../../storage/fs/state-files.ts'
+import { createTorrent } from '../create/create.ts'
+import { OriginError } from '../create/download.ts'
+import type { Session } from '../session.ts'
+import { readTorrent, type TorrentSource } from '../sources.ts'
+import { CommandError } from '../state/command-error.ts'
+import type { TorrentHandle } from '../torrent-handle.ts'
+import { DatasetFiles, removeTree, storedFilesOf } from './files.ts'
+import { fetchSource } from './origin.ts'
+
+export const STATE_FILE_NAME = 'state.json'
+const RETRY_DELAY_MS = 5000
+/** Interval at which the visible files are compared with the store. */
+const VISIBLE_FILES_CHECK_INTERVAL_MS = 60_000
+
+/** `history` lists the versions that were current on this agent, the most recent first. */
+export type SavedDataset = { readonly spec: DatasetSpec; readonly history: readonly string[] }
+
+type Fetch = { -readonly [K in keyof DatasetFetchRow]: DatasetFetchRow[K] } & {
+  readonly aborter: AbortController
+}
+
+function failureOf(error: Error): DatasetFailure {
+  const { message } = error
+  if (error instanceof OriginError)
+    return { reason: message.endsWith(INTERNAL_ORIGIN_HINT) ? 'OriginForbidden' : error.reason, message }
+  if (error instanceof CommandError && error.code === 'malformed') return { reason: 'InvalidSource', message }
+  return { reason: /ENOSPC|EDQUOT|disk is full/.test(message) ? 'DiskFull' : 'StorageError', message }
+}
+
+const isSeeding = (torrent: TorrentHandle | undefined): torrent is TorrentHandle =>
+  torrent?.toStatusRow().state === 'seeding'
+
+export class Dataset {
+  /** True once the dataset has been removed from the disk. */
+  isRemoved = false
+  private spec: DatasetSpec
+  private history: readonly string[]
+  private readonly session: Session
+  private readonly files: DatasetFiles
+  /** The .torrent file of `spec.infoHash`, until the session has it. */
+  private pendingTorrent: TorrentSource | null = null
+  private fetch: Fetch | null = null
+  /** Resolves when all fetches have ended. They run one at a time, because they share a directory. */
+  private fetchesEnded: Promise<void> = Promise.resolve()
+  /** The tail of the queue that serializes changes to the store. */
+  private lastTask: Promise<unknown> = Promise.resolve()
+  private isReconciling = false
+  private isRemoving = false
+  private announceRetriedAtMs = 0
+  /** The state that the last cleanup saved. */
+  private savedJson = ''
+  /** The version that is known to be visible, and when that was last checked. */
+  private visible: { readonly infoHash: string; readonly checkedAtMs: number } | null = null
+  private failure: (DatasetFailure & { readonly atMs: number }) | null = null
+
+  constructor({ spec, history }: SavedDataset, session: Session, datasetDir: string) {
+    this.spec = { ...spec, fetchId: null }
+    this.history = history
+    this.session = session
+    this.files = new DatasetFiles(datasetDir, spec.name)
+    this.fetchesEnded = removeTree(this.fetchDir).catch(() => {})
+  }
+
+  private get fetchDir(): string {
+    return join(this.files.storeDir, 'fetch')
+  }
+
+  private versionOf(infoHash: string | null): TorrentHandle | undefined {
+    const torrent = this.session.torrents.get(infoHash ?? '')
+    return torrent?.record.datasetRole === 'version' ? torrent : undefined
+  }
+
+  private get completeVersions(): TorrentHandle[] {
+    return this.history.map((infoHash) => this.versionOf(infoHash)).filter(isSeeding)
+  }
+
+  /** Sets the desired state. Throws a `CommandError`, and changes nothing, if the arguments do not fit it. */
+  set(spec: DatasetSpec, torrent: string | undefined, source: DatasetSource | undefined): void {
+    if (this.isRemoving) throw new CommandError('busy', `the dataset ${spec.name} is being removed`)
+    const found = torrent === undefined ? null : readTorrent(Uint8Array.fromBase64(torrent))
+    const isVersion =
+      found?.infoHashV1?.toHex() === spec.infoHash &&
+      found.name === this.files.torrentName &&
+      found.file?.contents.folder &&
+      found.file.contents.private
+    if (found !== null && !isVersion)
+      throw new CommandError('malformed', `the .torrent file is not version ${spec.infoHash} of ${spec.name}`)
+    if (spec.fetchId !== this.spec.fetchId) {
+      if (spec.fetchId !== null && source === undefined)
+        throw new CommandError('malformed', 'a new `fetchId` needs a `source`')
+      this.fetch?.aborter.abort()
+      this.fetch = spec.fetchId === null ? null : this.startFetch(source!)
+    }
+    if (spec.infoHash !== this.spec.infoHash) [this.pendingTorrent, this.failure] = [null, null]
+    if (found !== null) this.pendingTorrent = { ...found, tiers: [], webSeeds: [] }
+    this.spec = spec
+    this.reconcile()
+  }
+
+  /** Starts to remove the dataset. */
+  remove(retainFiles: boolean): void {
+    this.spec = { ...this.spec, retainFiles }
+    this.isRemoving = true
+    this.failure = null
+    this.fetch?.aborter.abort()
+    this.reconcile()
+  }
+
+  /** Cancels a running fetch, and resolves when the background work has ended. */
+  async stop(): Promise<void> {
+    this.fetch?.aborter.abort()
+    await this.fetchesEnded
+    await this.lastTask
+  }
+
+  toRow(): DatasetRow {
+    const { spec, fetch } = this
+    const row = this.versionOf(spec.infoHash)?.toStatusRow()
+    const isReady = row !== undefined && this.visible?.infoHash === spec.infoHash
+    const hasTorrent = row !== undefined || this.pendingTorrent !== null
+    const failure = this.failure ?? (row?.problem ? failureOf(new Error(row.problem)) : null)
+    return {
+      ...spec,
+      state: this.isRemoving ? 'removing' : isReady ? 'ready' : hasTorrent ? 'downloading' : 'waiting',
+      progress: isReady ? 1 : (row?.progress ?? 0),
+      isReceiving: (row?.downBytesPerSecond ?? 0) > 0,
+      sizeBytes: row?.sizeBytes ?? 0,
+      failure: failure && { reason: failure.reason, message: failure.message },
+      fetch: fetch && { originBytes: fetch.originBytes, infoHash: fetch.infoHash, failure: fetch.failure },
+    }
+  }
+
+  /** Takes the next steps towards the desired state in the background. Call it periodically. */
+  reconcile(): void {
+    const isWaitingToRetry = this.failure !== null && performance.now() < this.failure.atMs + RETRY_DELAY_MS
+    if (this.isReconciling || this.isRemoved || isWaitingToRetry) return
+    this.isReconciling = true
+    const work = this.isRemoving
+      ? this.fetchesEnded.then(() => this.enqueue(() => this.removeEverything()))
+      : this.enqueue(() => this.convergeOnSpec())
+    void work
+      .then(
+        () => null,
+        (error: Error) => {
+          if (error.message !== this.failure?.message)
+            this.session.context.log.warn(
+              { dataset: this.spec.name, reason: error.message },
+              'dataset failed',
+            )
+          return { ...failureOf(error), atMs: performance.now() }
+        },
+      )
+      .then((failure) => {
+        this.failure = failure
+        this.isReconciling = false
+      })
+  }
+
+  private enqueue<T>(task: () => Promise<T>): Promise<T> {
+    const done = this.lastTask.then(task)
+    this.lastTask = done.catch(() => {})
+    return done
+  }
+
+  private async convergeOnSpec(): Promise<void> {
+    await this.cleanUpAndSave()
+    const { spec, pendingTorrent } = this
+    const { infoHash } = spec
+    if (infoHash === null) return
+    const version = this.versionOf(infoHash)
+    if (version === undefined) {
+      this.visible = null
+      if (pendingTorrent !== null) await this.startDownload(infoHash, pendingTorrent)
+      return
+    }
+    this.pendingTorrent = null
+    const { state, problem } = version.toStatusRow()
+    if (state === 'downloading' || state === 'failed') this.visible = null
+    if (state === 'paused') await this.session.resume([version])
+    if (state === 'failed') {
+      // Start again from the files that are intact. The operator sends the .torrent file again.
+      await this.dropVersion(infoHash)
+      throw new Error(problem!)
+    }
+    this.retryFailedAnnounce(version)
+    const isCheckDue =
+      this.visible?.infoHash !== infoHash ||
+      performance.now() > this.visible.checkedAtMs + VISIBLE_FILES_CHECK_INTERVAL_MS
+    if (state !== 'seeding' || !isCheckDue) return
+    await this.files.createDirectories()
+    await this.files.showVersion(infoHash, await storedFilesOf(version))
+    if (this.history[0] !== infoHash)
+      this.session.context.log.info({ dataset: spec.name, infoHash }, 'dataset version is ready')
+    this.history = [infoHash, ...this.history.filter((other) => other !== infoHash)]
+    await this.cleanUpAndSave()
+    this.visible = { infoHash, checkedAtMs: performance.now() }
+  }
+
+  /**
+   * A tracker with an allow list rejects a new version until the operator has added it, and can request a
+   * delay of an hour.
+   */
+  private retryFailedAnnounce(version: TorrentHandle): void {
+    const isFailing = version.trackerStatuses().every(({ state }) => state === 'failing')
+    if (!isFailing || performance.now() < this.announceRetriedAtMs + RETRY_DELAY_MS) return
+    this.announceRetriedAtMs = performance.now()
+    version.announceNow()
+  }
+
+  private async startDownload(infoHash: string, torrent: TorrentSource): Promise<void> {
+    const { session } = this
+    if (session.torrents.has(infoHash))
+      throw new Error(`the torrent ${infoHash} was added to this agent by hand; remove it`)
+    await this.files.createDirectories()
+    const known = (await Promise.all(this.completeVersions.map(storedFilesOf))).flat()
+    const folder = await this.files.prepareVersion(infoHash, torrent.file!.contents, known)
+    await session.add(torrent, { folder, overwrite: true, datasetRole: 'version' })
+  }
+
+  /** Deletes the versions that are no longer needed and saves the state, if that has changed. */
+  private async cleanUpAndSave(): Promise<void> {
+    const { spec, fetch } = this
+    // Old versions are deleted only once the desired one is complete.
+    if (this.history[0] === spec.infoHash) this.history = this.history.slice(0, spec.keepVersions)
+    const json = JSON.stringify({ spec, history: this.history } satisfies SavedDataset)
+    if (json === this.savedJson) return
+    await this.files.createDirectories()
+    if (this.history[0] === spec.infoHash) await this.files.hideVersionsExcept(this.history)
+    await this.dropVersionsExcept([spec.infoHash, fetch?.infoHash, ...this.history])
+    await writeFileAtomic(join(this.files.storeDir, STATE_FILE_NAME), json)
+    this.savedJson = json
+  }
+
+  private async dropVersionsExcept(keep: readonly (string | null | undefined)[]): Promise<void> {
+    const inSession = [...this.session.torrents.values()]
+      .filter(({ record }) => record.datasetRole === 'version' && record.name === this.files.torrentName)
+      .map(({ record }) => record.infoHash)
+    for (const infoHash of new Set([...inSession, ...(await this.files.listStoredVersions())]))
+      if (!keep.includes(infoHash)) await this.dropVersion(infoHash)
+  }
+
+  /** Removes a version from the session and the store. Its visible files stay. */
+  private async dropVersion(infoHash: string): Promise<void> {
+    const version = this.versionOf(infoHash)
+    if (version !== undefined) await this.session.remove([version], false)
+    await removeTree(join(this.files.storeDir, infoHash))
+  }
+
+  private async removeEverything(): Promise<void> {
+    await this.dropVersionsExcept([])
+    await this.files.remove(this.spec.retainFiles)
+    this.isRemoved = true
+    const { name: dataset, retainFiles } = this.spec
+    this.session.context.log.info({ dataset, retainFiles }, 'dataset removed')
+  }
+
+  private startFetch(source: DatasetSource): Fetch {
+    const fetch: Fetch = { originBytes: 0, infoHash: null, failure: null, aborter: new AbortController() }
+    this.fetchesEnded = this.fetchesEnded.then(async () => {
+      const failure = await this.fetchAndPublish(source, fetch).then(() => null, failureOf)
+      await removeTree(this.fetchDir).catch(() => {})
+      if (failure === null || fetch.aborter.signal.aborted) return
+      fetch.failure = failure
+      this.session.context.log.warn({ dataset: this.spec.name, reason: failure.message }, 'fetch failed')
+    })
+    return fetch
+  }
+
+  private async fetchAndPublish(source: DatasetSource, fetch: Fetch): Promise<void> {
+    const { session } = this
+    const { signal } = fetch.aborter
+    const path = join(this.fetchDir, 'version', this.files.torrentName)
+    signal.throwIfAborted()
+    await this.files.createDirectories()
+    const comment = await fetchSource(source, path, {
+      session,
+      versions: this.completeVersions,
+      signal,
+      onBytes: (count) => void (fetch.originBytes += count),
+    })
+    const hashingStartedAtMs = Date.now()
+    const { hashPool } = session.context.peerManager.disk
+    const fields = { version: 'hybrid', private: true, includeHiddenFiles: true, comment } as const
+    const created = await createTorrent({ ...fields, path, hashPool, signal })
+    if (!created.ok) throw new OriginError('InvalidSource', created.reason.replace(path, 'the source'))
+    const infoHash = created.metainfo.infoHashV1!.toHex()
+    await this.enqueue(async () => {
+      signal.throwIfAborted()
+      // After a takeover, this agent can have a part of the same version. The fetched files replace it.
+      if (!isSeeding(this.versionOf(infoHash))) {
+        const folder = join(this.files.storeDir, infoHash)
+        await this.dropVersion(infoHash)
+        await rename(created.seedDirectory, folder)
+        await session.add(
+          readTorrent(created.torrentFileBytes),
+          {
+            folder,
+            published: true,
+            customPaths: created.customPaths,
+            datasetRole: 'version',
+          },
+          { hashingStartedAtMs },
+        )
+        await this.versionOf(infoHash)?.startOrStopAsConfigured()
+      }
+      fetch.infoHash = infoHash
+    })
+  }
+}

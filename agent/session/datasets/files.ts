@@ -1,0 +1,154 @@
+// The files of one dataset. The agent downloads and seeds each version in a store that only it can read. A
+// complete version is hard-linked into the visible directory, which therefore never has partial data:
+//
+//   DATASET-DIR/.store/NAMESPACE.NAME/INFO-HASH/NAMESPACE.NAME/...   the torrent's files
+//   DATASET-DIR/NAMESPACE/NAME/INFO-HASH/...                         hard links to them
+//   DATASET-DIR/NAMESPACE/NAME/current                               a symbolic link to INFO-HASH
+
+import { constants } from 'node:fs'
+import { copyFile, link, mkdir, open, readdir, rename, rm, rmdir, symlink } from 'node:fs/promises'
+import { dirname, join, sep } from 'node:path'
+import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
+import { fsyncDirectory } from '../../storage/fs/atomic-write.ts'
+import { exists, sameInode, statRegularFile } from '../../storage/fs/file-state.ts'
+import { requireFreeSpace } from '../../storage/fs/free-space.ts'
+import { makeFolder, makePrivateFolder } from '../../storage/fs/state-files.ts'
+import { preferredFilePaths } from '../../storage/ownership/place.ts'
+import type { TorrentHandle } from '../torrent-handle.ts'
+
+export const STORE_DIR_NAME = '.store'
+const CURRENT_LINK_NAME = 'current'
+const INFO_HASH_PATTERN = /^[0-9a-f]{40}$/
+
+/** A file of a complete version. `path` is below the version's directory, and `storedAt` is absolute. */
+export type StoredFile = { readonly file: ContentFile; readonly path: string; readonly storedAt: string }
+
+export const removeTree = (path: string): Promise<void> => rm(path, { recursive: true, force: true })
+
+/** Returns the names in a directory, or none if it does not exist. */
+export const listNames = (path: string): Promise<string[]> =>
+  readdir(path).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'ENOENT') return []
+    throw error
+  })
+
+/** Returns the path of each file below the version's directory, by file index. */
+const relativePathsOf = async (contents: Contents, root: string): Promise<string[]> =>
+  (await preferredFilePaths(contents, root)).map((path) => path.slice(path.indexOf(sep) + 1))
+
+/** Returns the files of a torrent that is seeding. */
+export async function storedFilesOf({ contents, record, fileManager }: TorrentHandle): Promise<StoredFile[]> {
+  const paths = await relativePathsOf(contents!, record.folder)
+  return contents!.files.flatMap((file, i) =>
+    file.padding
+      ? []
+      : { file, path: paths[i]!, storedAt: join(record.folder, fileManager!.relativePathOnDisk(i)!) },
+  )
+}
+
+const contentKeyOf = ({ piecesRoot, lengthBytes, executable }: ContentFile): string =>
+  `${piecesRoot?.toHex()} ${lengthBytes} ${executable}`
+
+export class DatasetFiles {
+  /** The name of the dataset's torrents. It gives equal files in different datasets different info-hashes. */
+  readonly torrentName: string
+  readonly storeDir: string
+  readonly visibleDir: string
+
+  constructor(datasetDir: string, name: string) {
+    this.torrentName = name.replace('/', '.')
+    this.storeDir = join(datasetDir, STORE_DIR_NAME, this.torrentName)
+    this.visibleDir = join(datasetDir, name)
+  }
+
+  async createDirectories(): Promise<void> {
+    await makePrivateFolder(this.storeDir)
+    await makeFolder(this.visibleDir)
+  }
+
+  async listStoredVersions(): Promise<string[]> {
+    return (await listNames(this.storeDir)).filter((name) => INFO_HASH_PATTERN.test(name))
+  }
+
+  /**
+   * Fills the store of a new version with the data that the node already has, and returns its directory. An
+   * unchanged file (BEP 52 `pieces root`) becomes a hard link. A changed file starts as a copy of its
+   * predecessor, so that only the pieces that differ are downloaded. The torrent then verifies both.
+   */
+  async prepareVersion(infoHash: string, contents: Contents, known: readonly StoredFile[]): Promise<string> {
+    const folder = join(this.storeDir, infoHash)
+    await removeTree(folder)
+    await mkdir(folder)
+    const paths = await relativePathsOf(contents, folder)
+    const knownByContent = new Map(known.map(({ file, storedAt }) => [contentKeyOf(file), storedAt]))
+    const changed: string[] = []
+    let missingBytes = 0
+    for (const [i, file] of contents.files.entries()) {
+      if (file.padding || file.lengthBytes === 0) continue
+      const target = join(folder, this.torrentName, paths[i]!)
+      await makeFolder(dirname(target))
+      // The visible directory can already have this version, if it was retained after a deletion.
+      const same = knownByContent.get(contentKeyOf(file)) ?? join(this.visibleDir, infoHash, paths[i]!)
+      if ((await statRegularFile(same))?.isSymlink === false) await link(same, target)
+      else {
+        changed.push(paths[i]!)
+        missingBytes += file.lengthBytes
+      }
+    }
+    await requireFreeSpace(folder, missingBytes)
+    const knownByPath = new Map(known.map(({ path, storedAt }) => [path, storedAt]))
+    for (const path of changed.filter((path) => knownByPath.has(path)))
+      await copyFile(knownByPath.get(path)!, join(folder, this.torrentName, path), constants.COPYFILE_FICLONE)
+    return folder
+  }
+
+  /**
+   * Makes a complete version visible with one rename, and points `current` at it. If it is already visible,
+   * restores the files that are missing or differ from the store.
+   */
+  async showVersion(infoHash: string, files: readonly StoredFile[]): Promise<void> {
+    const [final, temporary] = [join(this.visibleDir, infoHash), join(this.storeDir, 'new')]
+    const isVisible = await exists(final)
+    await removeTree(temporary)
+    const changedDirs = new Set<string>()
+    for (const { path, storedAt } of files) {
+      const target = join(isVisible ? final : temporary, path)
+      const [stored, shown] = await Promise.all([statRegularFile(storedAt), statRegularFile(target)])
+      if (stored !== null && shown !== null && sameInode(stored, shown)) continue
+      await using handle = await open(storedAt, 'r')
+      await handle.sync()
+      await makeFolder(dirname(target))
+      await link(storedAt, isVisible ? temporary : target)
+      if (isVisible) await rename(temporary, target)
+      changedDirs.add(dirname(target))
+    }
+    for (const directory of changedDirs) await fsyncDirectory(directory)
+    if (!isVisible) await rename(temporary, final)
+    await symlink(infoHash, temporary)
+    await rename(temporary, join(this.visibleDir, CURRENT_LINK_NAME))
+    await fsyncDirectory(this.visibleDir)
+  }
+
+  /** Deletes the visible versions other than `keep`. Each disappears with one rename. */
+  async hideVersionsExcept(keep: readonly string[]): Promise<void> {
+    const trash = join(this.storeDir, 'old')
+    for (const name of await listNames(this.visibleDir)) {
+      if (!INFO_HASH_PATTERN.test(name) || keep.includes(name)) continue
+      await removeTree(trash)
+      await rename(join(this.visibleDir, name), trash)
+      await removeTree(trash)
+    }
+  }
+
+  /** Deletes the store and, unless `retainFiles` is set, the visible versions. Other files are left alone. */
+  async remove(retainFiles: boolean): Promise<void> {
+    if (!retainFiles) {
+      await makePrivateFolder(this.storeDir)
+      await rm(join(this.visibleDir, CURRENT_LINK_NAME), { force: true })
+      await this.hideVersionsExcept([])
+    }
+    // The namespace's directory stays, because another dataset may be creating its own in it.
+    await rmdir(this.visibleDir).catch(() => {})
+    await removeTree(this.storeDir)
+  }
+}

@@ -1,0 +1,76 @@
+// Tests that hashing a run of pieces gives the same result as hashing each piece separately.
+
+import assert from 'node:assert/strict'
+import { createHash } from 'node:crypto'
+import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { LEAF_BYTES, leavesOf, merkleRoot } from '../../../../wire/bittorrent/merkle.ts'
+import { HASH_BYTES_BY_KIND, type HashKind, runHashJob } from './job.ts'
+import { hashLeaves } from './multi-buffer.ts'
+
+const PIECE_BYTES = 4 * LEAF_BYTES
+const computeDigest = (name: string, bytes: Uint8Array): Buffer => createHash(name).update(bytes).digest()
+
+test('a hash job handles adjacent pieces, all-zero pieces, padding, a truncated file and a short last piece', (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-job-'))
+  const path = join(folder, 'file')
+  const bytes = Buffer.from(new Random(3).bytes(6 * PIECE_BYTES + 777))
+  // Zero three pieces, so that when pieces are hashed in pairs, one pair has one zero piece and another has
+  // two.
+  for (const hole of [1, 4, 5]) bytes.fill(0, hole * PIECE_BYTES, (hole + 1) * PIECE_BYTES)
+  writeFileSync(path, bytes)
+  const descriptorOrBytes = openSync(path, 'r')
+  t.after(() => {
+    closeSync(descriptorOrBytes)
+    rmSync(folder, { recursive: true })
+  })
+  const wholeFile = { descriptorOrBytes, offsetBytes: 0, lengthBytes: bytes.length }
+  const pieces = Array.from({ length: 7 }, (_, i) => bytes.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES))
+  const root = (piece: Uint8Array): Uint8Array =>
+    merkleRoot(leavesOf(piece, computeDigest), Math.ceil(piece.length / LEAF_BYTES), computeDigest)
+  const expected: Record<HashKind, Uint8Array[]> = {
+    sha1: pieces.map((piece) => computeDigest('sha1', piece)),
+    merkle: pieces.map(root),
+    both: pieces.map((piece) => Buffer.concat([computeDigest('sha1', piece), root(piece)])),
+  }
+  for (const kind of ['sha1', 'merkle', 'both'] as const)
+    assert.deepEqual(
+      Buffer.from(runHashJob({ inputRanges: [wholeFile], pieceLengthBytes: PIECE_BYTES, kind })),
+      Buffer.concat(expected[kind]),
+      kind,
+    )
+
+  // The second piece is half data and half padding. Only SHA-1 includes the padding.
+  const half = { descriptorOrBytes, offsetBytes: 2 * PIECE_BYTES, lengthBytes: PIECE_BYTES / 2 }
+  const padding = { descriptorOrBytes: null, offsetBytes: 0, lengthBytes: PIECE_BYTES / 2 }
+  const first = { ...wholeFile, lengthBytes: PIECE_BYTES }
+  const padded = runHashJob({
+    inputRanges: [first, half, padding],
+    pieceLengthBytes: PIECE_BYTES,
+    kind: 'both',
+  })
+  const data = pieces[2]!.subarray(0, PIECE_BYTES / 2)
+  const second = [computeDigest('sha1', Buffer.concat([data, Buffer.alloc(PIECE_BYTES / 2)]))]
+  second.push(Buffer.from(merkleRoot(leavesOf(data, computeDigest), 2, computeDigest)))
+  assert.deepEqual(Buffer.from(padded), Buffer.concat([expected.both[0]!, ...second]))
+
+  const short = { descriptorOrBytes, offsetBytes: bytes.length - 5, lengthBytes: PIECE_BYTES }
+  const cut = runHashJob({ inputRanges: [short, first], pieceLengthBytes: PIECE_BYTES, kind: 'both' })
+  const none = Buffer.alloc(HASH_BYTES_BY_KIND.both)
+  assert.deepEqual(Buffer.from(cut), Buffer.concat([none, expected.both[0]!]))
+})
+
+test('computes leaf hashes for many blocks and for partial blocks', () => {
+  const bytes = new Random(4).bytes(19 * LEAF_BYTES + 100)
+  for (const length of [0, 1, LEAF_BYTES, 9 * LEAF_BYTES, bytes.length]) {
+    const part = bytes.subarray(0, length)
+    assert.deepEqual(
+      Buffer.from(hashLeaves(part)),
+      Buffer.from(leavesOf(part, computeDigest)),
+      `${length} bytes`,
+    )
+  }
+})

@@ -1,0 +1,196 @@
+// The job that a hashing thread runs: it reads a run of bytes and returns one hash per piece. Jobs contain
+// file descriptors rather than paths, so the caller controls how files are opened.
+
+import { createHash, type Hash, hash as sumOf } from 'node:crypto'
+import { readSync } from 'node:fs'
+import { merkleRoot, NODE_BYTES, treeWidthFor } from '../../../../wire/bittorrent/merkle.ts'
+import { hashLeaves, hashMany, optimalLaneCount } from './multi-buffer.ts'
+
+export type HashJob = {
+  /** The consecutive byte ranges to hash, in order. */
+  readonly inputRanges: readonly HashInputRange[]
+  /** The length of each piece. The last piece may be shorter. */
+  readonly pieceLengthBytes: number
+  /**
+   * The hashes to compute. For Merkle roots, each piece must contain data of one file, followed only by
+   * padding.
+   */
+  readonly kind: HashKind
+}
+
+export type HashInputRange = {
+  /** A file descriptor, bytes that were already read, or null for zeros. */
+  readonly descriptorOrBytes: number | Uint8Array | null
+  readonly offsetBytes: number
+  readonly lengthBytes: number
+}
+
+/**
+ * Hash algorithm: SHA-1 (BEP 3), the Merkle root over the piece's own blocks (BEP 52), or both with SHA-1
+ * first.
+ */
+export type HashKind = 'sha1' | 'merkle' | 'both'
+
+/** Hash length per piece, in bytes. */
+export const HASH_BYTES_BY_KIND: Readonly<Record<HashKind, number>> = { sha1: 20, merkle: 32, both: 52 }
+
+/** Concatenated piece hashes. A hash is all zeros if a file was unreadable or too short. */
+export type ConcatenatedPieceHashes = Uint8Array
+
+/** Size of one read. Must be a multiple of the 16 KiB Merkle leaf size. */
+const READ_BUFFER_BYTES = 1024 * 1024
+/** Maximum total size of the pieces that are hashed in one batch. */
+const MAX_BATCH_BYTES = 8 * 1024 * 1024
+
+const readBuffer = Buffer.allocUnsafeSlow(READ_BUFFER_BYTES)
+const zeroBuffer = Buffer.alloc(READ_BUFFER_BYTES)
+/** Holds the pieces of one hash batch. Its pages use no physical memory until they are first touched. */
+const batchBuffer = Buffer.allocUnsafeSlow(MAX_BATCH_BYTES)
+/** Cached hash of the most recent all-zero piece. Most pieces of a new sparse file are all zeros. */
+let cachedZeroPieceHash = { lengthBytes: -1, hash: zeroBuffer }
+
+export function runHashJob({ inputRanges, pieceLengthBytes, kind }: HashJob): ConcatenatedPieceHashes {
+  const lengthBytes = inputRanges.reduce((sum, part) => sum + part.lengthBytes, 0)
+  const hashBytes = HASH_BYTES_BY_KIND[kind]
+  const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * hashBytes)
+  const reader = new HashInputReader(inputRanges)
+  const maxBatchSize =
+    kind === 'merkle' ? 1 : Math.min(optimalLaneCount(), MAX_BATCH_BYTES / pieceLengthBytes)
+  const into = (piece: number): Uint8Array => hashes.subarray(piece * hashBytes, (piece + 1) * hashBytes)
+  for (let piece = 0; piece * pieceLengthBytes < lengthBytes; ) {
+    const leftBytes = lengthBytes - piece * pieceLengthBytes
+    const count = Math.floor(Math.min(maxBatchSize, leftBytes / pieceLengthBytes))
+    if (count > 1) {
+      const outputs = Array.from({ length: count }, () => into(piece++))
+      hashBatch(reader, pieceLengthBytes, kind, outputs)
+    } else hashPiece(reader, Math.min(pieceLengthBytes, leftBytes), kind, into(piece++))
+  }
+  return hashes
+}
+
+/** Reads and hashes several pieces with multi-buffer SHA-1. Each hash is written to one entry of `into`. */
+function hashBatch(
+  reader: HashInputReader,
+  lengthBytes: number,
+  kind: HashKind,
+  into: readonly Uint8Array[],
+): void {
+  const found: { readonly bytes: Buffer; readonly into: Uint8Array }[] = []
+  for (const i of into.keys()) {
+    const bytes = batchBuffer.subarray(i * lengthBytes, (i + 1) * lengthBytes)
+    if (!reader.tryReadNext(bytes)) continue
+    if (kind === 'both') writeMerkleRoot(hashLeaves(bytes.subarray(0, reader.lastReadDataBytes)), into[i]!)
+    if (isAllZeros(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
+    else found.push({ bytes, into: into[i]! })
+  }
+  const digests = hashMany(
+    'sha1',
+    found.map(({ bytes }) => [bytes]),
+  )
+  for (const [i, sum] of digests.entries()) found[i]!.into.set(sum)
+}
+
+/** True if all bytes are zero. Real data usually fails the comparison in the first bytes. */
+function isAllZeros(bytes: Buffer): boolean {
+  for (let at = 0; at < bytes.length; at += READ_BUFFER_BYTES) {
+    const part = bytes.subarray(at, at + READ_BUFFER_BYTES)
+    if (!part.equals(zeroBuffer.subarray(0, part.length))) return false
+  }
+  return true
+}
+
+function writeMerkleRoot(leaves: Uint8Array, into: Uint8Array): void {
+  into.set(
+    merkleRoot(leaves, treeWidthFor(leaves.length / NODE_BYTES), computeDigest),
+    into.length - NODE_BYTES,
+  )
+}
+
+/**
+ * Hashes the next piece into `into`. If the piece cannot be read completely, `into` is unchanged, but the
+ * reader still advances past it.
+ */
+function hashPiece(reader: HashInputReader, lengthBytes: number, kind: HashKind, into: Uint8Array): void {
+  let hash: Hash | null = null
+  let isComplete = true
+  const leaves: Uint8Array[] = []
+  for (let done = 0; done < lengthBytes; done += READ_BUFFER_BYTES) {
+    const bytes = readBuffer.subarray(0, Math.min(READ_BUFFER_BYTES, lengthBytes - done))
+    isComplete = reader.tryReadNext(bytes) && isComplete
+    if (kind !== 'sha1') leaves.push(hashLeaves(bytes.subarray(0, reader.lastReadDataBytes)))
+    if (kind === 'merkle' || (hash === null && isAllZeros(bytes))) continue
+    hash ??= hasherFedWithZeros(done)
+    hash.update(bytes)
+  }
+  if (!isComplete) return
+  if (kind !== 'merkle') into.set(hash?.digest() ?? hashOfZeros(lengthBytes))
+  if (kind === 'sha1') return
+  writeMerkleRoot(Buffer.concat(leaves), into)
+}
+
+const computeDigest = (name: 'sha1' | 'sha256', bytes: Uint8Array): Uint8Array => sumOf(name, bytes, 'buffer')
+
+function hashOfZeros(lengthBytes: number): Buffer {
+  if (cachedZeroPieceHash.lengthBytes !== lengthBytes)
+    cachedZeroPieceHash = { lengthBytes, hash: hasherFedWithZeros(lengthBytes).digest() }
+  return cachedZeroPieceHash.hash
+}
+
+function hasherFedWithZeros(lengthBytes: number): Hash {
+  const hash = createHash('sha1')
+  for (let done = 0; done < lengthBytes; done += READ_BUFFER_BYTES)
+    hash.update(zeroBuffer.subarray(0, lengthBytes - done))
+  return hash
+}
+
+/** Reads the byte ranges of a hash job sequentially. */
+class HashInputReader {
+  private readonly inputRanges: readonly HashInputRange[]
+  private currentRangeIndex = 0
+  /** Bytes consumed of the current part. */
+  private offsetInCurrentRange = 0
+  /** Number of bytes that the last read produced, excluding trailing padding. */
+  lastReadDataBytes = 0
+
+  constructor(parts: readonly HashInputRange[]) {
+    this.inputRanges = parts
+  }
+
+  /** Fills `into` with the job's next bytes. Returns false if a file was unreadable or too short. */
+  tryReadNext(into: Buffer): boolean {
+    let isComplete = true
+    this.lastReadDataBytes = 0
+    for (let done = 0; done < into.length; ) {
+      const { descriptorOrBytes, offsetBytes, lengthBytes } = this.inputRanges[this.currentRangeIndex]!
+      const length = Math.min(into.length - done, lengthBytes - this.offsetInCurrentRange)
+      const view = into.subarray(done, done + length)
+      if (descriptorOrBytes === null) view.fill(0)
+      else if (typeof descriptorOrBytes !== 'number')
+        view.set(descriptorOrBytes.subarray(this.offsetInCurrentRange, this.offsetInCurrentRange + length))
+      else
+        isComplete = readFully(descriptorOrBytes, view, offsetBytes + this.offsetInCurrentRange) && isComplete
+      done += length
+      if (descriptorOrBytes !== null) this.lastReadDataBytes = done
+      this.offsetInCurrentRange += length
+      if (this.offsetInCurrentRange === lengthBytes) {
+        this.currentRangeIndex++
+        this.offsetInCurrentRange = 0
+      }
+    }
+    return isComplete
+  }
+}
+
+function readFully(file: number, into: Buffer, offsetBytes: number): boolean {
+  for (let done = 0; done < into.length; ) {
+    let count = 0
+    try {
+      count = readSync(file, into, done, into.length - done, offsetBytes + done)
+    } catch {
+      // Treat a read error like a truncated file: the piece counts as missing.
+    }
+    if (count === 0) return false
+    done += count
+  }
+  return true
+}

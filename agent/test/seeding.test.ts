@@ -1,0 +1,111 @@
+// Tests labels, slow seeding after a ratio is reached, and notifications.
+
+import assert from 'node:assert/strict'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
+import { notificationFor } from '@skep/wire/agent/notification.ts'
+import { isOnlySeed, slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
+import { NotificationDetector } from '../api/push/events.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+
+const SEEDING_TORRENT_ROW: TorrentRow = {
+  infoHash: 'a'.repeat(40),
+  name: 'film',
+  state: 'seeding',
+  problem: null,
+  progress: 1,
+
+  sizeBytes: 1000,
+  downBytesPerSecond: 0,
+  upBytesPerSecond: 0,
+  downloadedBytes: 1000,
+  uploadedBytes: 2000,
+  peers: 0,
+  seeders: 3,
+  leechers: 1,
+  secondsLeft: null,
+  addedAt: 0,
+  completedAt: 1,
+
+  private: false,
+  sequential: false,
+  downLimit: null,
+  upLimit: null,
+  slowed: false,
+  path: null,
+  finalFolder: null,
+  category: null,
+  infoHashV2: null,
+  totalBytes: 1000,
+  leftBytes: 0,
+  connectedSeeds: 0,
+  tracker: null,
+  queuePosition: null,
+  forced: false,
+  goal: {},
+  goalReached: false,
+  seedingSeconds: 0,
+  seedingSince: null,
+  lastActiveAt: null,
+  labels: [],
+  folder: '/d',
+}
+
+test('keeps labels across a restart, and limits the upload rate of a torrent that has reached the share ratio', async (t) => {
+  const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
+  const seeder = await startTestAgent(dirA)
+  await writeFile(join(dirA, 'files/song'), Buffer.alloc(100_000, 7))
+  const { infoHash: torrent } = await seeder.client.request({
+    command: 'publish',
+    path: join(dirA, 'files/song'),
+  })
+  const { torrent: bytes } = await seeder.client.request({ command: 'export', torrent })
+  const source = { kind: 'torrent', torrent: bytes } as const
+  const leecher = await startTestAgent(dirB)
+  await leecher.client.request({ command: 'add', source, labels: ['music', 'new'] })
+  await waitForTorrent(leecher.client, ({ state }) => state === 'downloading')
+  await leecher.client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
+  await waitForTorrent(leecher.client, isSeeding)
+  const torrents = [torrent]
+  await leecher.client.request({ command: 'label', torrents, add: ['1987'], remove: ['new'] })
+  await assert.rejects(leecher.client.request({ command: 'label', torrents, add: ['a,b'] }), /no comma/)
+
+  await seeder.client.request({ command: 'settings', slowSeeding: { ratio: 0.9, up: 2048 } })
+  assert.equal((await waitForTorrent(seeder.client, ({ slowed }) => slowed)).state, 'seeding')
+  await seeder.client.request({ command: 'settings', slowSeeding: null })
+  await waitForTorrent(seeder.client, ({ slowed }) => !slowed)
+
+  await leecher.stop()
+  assert.deepEqual((await waitForTorrent((await startTestAgent(dirB)).client, isSeeding)).labels, [
+    'music',
+    '1987',
+  ])
+})
+
+test('never limits the upload rate of the only seed in a swarm', () => {
+  const rule = { ratio: 2, up: 5000 }
+  assert.equal(slowSeedingLimit(rule, SEEDING_TORRENT_ROW), 5000)
+  assert.equal(slowSeedingLimit(null, SEEDING_TORRENT_ROW), null)
+  assert.equal(slowSeedingLimit({ ...rule, ratio: 2.1 }, SEEDING_TORRENT_ROW), null)
+  const only = { ...SEEDING_TORRENT_ROW, seeders: 1 }
+  assert.equal(isOnlySeed(only), true)
+  assert.equal(slowSeedingLimit(rule, only), null)
+  assert.equal(isOnlySeed({ ...only, leechers: 0 }), false)
+})
+
+test('notifies once when a download fails or finishes, but not for a repeated error or data already on disk', () => {
+  const downloading: TorrentRow = { ...SEEDING_TORRENT_ROW, state: 'downloading', completedAt: null }
+  const full = { ...downloading, problem: 'the disk is full' }
+  const detector = new NotificationDetector()
+  const kinds = (row: TorrentRow, nowMs: number): string[] =>
+    detector.detectNotifications([row], nowMs).map(({ kind }) => kind)
+  assert.deepEqual(kinds(downloading, 0), [])
+  assert.deepEqual(kinds(full, 1), ['failed'])
+  assert.deepEqual(kinds(downloading, 2), [])
+  assert.deepEqual(kinds(full, 3), [])
+  assert.deepEqual(kinds(SEEDING_TORRENT_ROW, 4), ['done'])
+  assert.deepEqual(kinds({ ...SEEDING_TORRENT_ROW, uploadedBytes: 9 }, 5), [])
+  assert.equal(notificationFor(undefined, { ...SEEDING_TORRENT_ROW, downloadedBytes: 0 }), null)
+})
