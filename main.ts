@@ -1,12 +1,12 @@
 // The `skep` command. Loads the requested subcommand, and converts errors to messages and exit codes.
 
 import { readFileSync } from 'node:fs'
-import { newCommand, rewriteHelpCommand } from './cli/command.ts'
-import { reportError } from './cli/errors.ts'
-import { exitCodesText, OK, USAGE } from './cli/exit-codes.ts'
-import { avoidLoadingUndici } from './cli/http/without-undici.ts'
-import { flushOutput, ignoreOutputErrors } from './cli/process-setup.ts'
-import { catchSignals } from './cli/signals.ts'
+import { newCommand, rewriteHelpCommand } from './lib/runtime/command.ts'
+import { reportError } from './lib/runtime/errors.ts'
+import { exitCodesText, OK, USAGE } from './lib/runtime/exit-codes.ts'
+import { avoidLoadingUndici } from './lib/runtime/http/without-undici.ts'
+import { flushOutput, ignoreOutputErrors } from './lib/runtime/process-setup.ts'
+import { catchSignals } from './lib/runtime/signals.ts'
 
 type Run = (args: string[]) => Promise<number>
 
@@ -89,7 +89,7 @@ async function bench(args: string[]): Promise<number> {
 }
 
 async function completions(args: string[]): Promise<number> {
-  const { completionCommand } = await import('./cli/options/completion.ts')
+  const { completionCommand } = await import('./lib/runtime/options/completion.ts')
   const { OPTION_TABLE } = await import('./tracker/config/table.ts')
   const { ctlShellCompletions } = await import('./tracker/commands/ctl/main.ts')
   const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')

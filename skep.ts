@@ -2,9 +2,9 @@
 // Entry point of the `skep` command. It runs main.ts, from the bundle cache if possible. Keep this file
 // small: unless NODE_COMPILE_CACHE is set, Node.js strips its types at every start.
 
-import './cli/startup/compile-cache.ts'
+import './lib/runtime/startup/compile-cache.ts'
 
-const { cachedBundleUrl } = await import('./cli/startup/bundle-cache.ts')
+const { cachedBundleUrl } = await import('./lib/runtime/startup/bundle-cache.ts')
 const bundle = cachedBundleUrl(import.meta.dirname)
 const { main } = await (bundle === null ? import('./main.ts') : import(bundle))
 await main()

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { UsageError } from '@skep/cli/command.ts'
+import { UsageError } from '@skep/runtime/command.ts'
 import { parseOperatorOptions } from './config.ts'
 
 test('a flag overrides its environment variable, which overrides the default', () => {

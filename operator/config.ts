@@ -1,8 +1,8 @@
 // Command-line options of `skep operator`. Per-cluster settings are fields of the custom resources instead.
 
-import { newCommand } from '@skep/cli/command.ts'
-import { addFlags, type ResolvedConfig, resolveConfig } from '@skep/cli/options/flags.ts'
-import type { OptionTable } from '@skep/cli/options/options.ts'
+import { newCommand } from '@skep/runtime/command.ts'
+import { addFlags, type ResolvedConfig, resolveConfig } from '@skep/runtime/options/flags.ts'
+import type { OptionTable } from '@skep/runtime/options/options.ts'
 import {
   choiceOption,
   countOption,
@@ -11,7 +11,7 @@ import {
   type OptionType,
   PORT,
   SWITCH,
-} from '@skep/cli/options/values.ts'
+} from '@skep/runtime/options/values.ts'
 import * as v from 'valibot'
 
 export type OperatorConfig = {

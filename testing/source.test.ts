@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { importsOf, projectFiles, ROOT } from './project-files.ts'
 
 const PURE_MODULE_PATTERN =
-  /^(wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|network\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
+  /^(lib\/wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|network\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
 
 const sourceFiles = projectFiles(['**/*.{ts,tsx}', 'docs/.vitepress/**/*.ts'])
   .filter((path) => !path.includes('/gen/'))
@@ -20,15 +20,15 @@ const importEdges = sourceFiles
   .flatMap(({ path: from }) => importsOf(from).map(({ target: to }) => ({ from, to })))
   .filter(({ to }) => existsSync(join(ROOT, to)))
 
-const topFolder = (path: string): string => path.split('/')[0]!
+const workspaceOf = (path: string): string => /^(lib\/)?[^/]+/.exec(path)![0]
 
 const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]) => boolean> = {
   'the libraries import no other workspace': ({ from, to }) =>
-    /^(wire|raft|cli)\/(?!sim\/)/.test(from) && topFolder(to) !== topFolder(from),
+    /^lib\/\w+\/(?!sim\/)/.test(from) && workspaceOf(to) !== workspaceOf(from),
   'the programs do not import each other by relative path': ({ from, to }) =>
     /^(agent|load|operator|pwa|tracker)\//.test(from) &&
     /^(agent|load|operator|tracker)\//.test(to) &&
-    topFolder(to) !== topFolder(from) &&
+    workspaceOf(to) !== workspaceOf(from) &&
     !/^(load\/bench|load\/k6\/runner|pwa\/e2e)\//.test(from),
   'pure code imports only pure code': ({ from, to }) =>
     PURE_MODULE_PATTERN.test(from) && !PURE_MODULE_PATTERN.test(to),

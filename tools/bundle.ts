@@ -1,5 +1,5 @@
 // Bundles main.ts and everything that it imports into a few JavaScript files, for
-// cli/startup/bundle-cache.ts. Names are kept, so that stack traces stay readable. The script in `new
+// lib/runtime/startup/bundle-cache.ts. Names are kept, so that stack traces stay readable. The script in `new
 // Worker(new URL(...))` is bundled too. Elsewhere, `import.meta.url` and `import.meta.dirname` still refer to
 // the source file. release/bundle.ts extends this to a bundle that needs no sources.
 //
@@ -8,7 +8,7 @@
 import { closeSync, fsyncSync, openSync, statSync } from 'node:fs'
 import { dirname, isAbsolute, join, relative, sep } from 'node:path'
 import { type OutputOptions, type Plugin, rolldown } from 'rolldown'
-import { fileStamp } from '../cli/startup/bundle-cache.ts'
+import { fileStamp } from '../lib/runtime/startup/bundle-cache.ts'
 
 /** Packages that load native code. A bundle imports them from node_modules. */
 export const NATIVE_PACKAGES = ['classic-level', 'koffi']

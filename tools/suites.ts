@@ -9,31 +9,40 @@ type Suite = readonly [description: string, ...commands: string[]]
 
 export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> = {
   e2e: {
-    agent: ['The agent against other BitTorrent clients', 'e2e/agent/main.ts'],
-    clients: ['Third-party BitTorrent clients against the tracker', 'e2e/clients/main.ts'],
-    cluster: ['Real clusters under load and injected faults', 'e2e/cluster/main.ts'],
-    crash: ['Tracker recovery after kill -9, full disks and damaged files', 'e2e/crash/main.ts'],
-    'crash-agent': ['Agent recovery after kill -9, and file ownership', 'e2e/crash-agent/main.ts'],
-    fuzz: ['All parsers and a real socket, with malformed input', 'e2e/fuzz/main.ts'],
-    hostile: ['The agent against malicious peers', 'e2e/hostile/main.ts'],
-    import: ["The agent's import from qBittorrent and Transmission", 'e2e/import/main.ts'],
-    kube: ['The operator, chart and image on a real Kubernetes cluster', 'e2e/kube/main.ts'],
-    'kube-api': ['The chart, CRDs and operator against a real API server', 'e2e/kube-api/main.ts'],
-    lan: ['Multicast discovery and failover', 'e2e/lan/main.ts'],
-    'port-mapping': ['The agent behind a router with miniupnpd', 'e2e/port-mapping/main.ts'],
+    agent: ['The agent against other BitTorrent clients', 'testing/e2e/agent/main.ts'],
+    clients: ['Third-party BitTorrent clients against the tracker', 'testing/e2e/clients/main.ts'],
+    cluster: ['Real clusters under load and injected faults', 'testing/e2e/cluster/main.ts'],
+    crash: [
+      'Tracker recovery after kill -9, full disks and damaged files',
+      'testing/e2e/tracker/crash/main.ts',
+    ],
+    'crash-agent': ['Agent recovery after kill -9, and file ownership', 'testing/e2e/agent/crash/main.ts'],
+    fuzz: ['All parsers and a real socket, with malformed input', 'testing/e2e/fuzz/main.ts'],
+    hostile: ['The agent against malicious peers', 'testing/e2e/agent/hostile/main.ts'],
+    import: ["The agent's import from qBittorrent and Transmission", 'testing/e2e/agent/import/main.ts'],
+    kube: ['The operator, chart and image on a real Kubernetes cluster', 'testing/e2e/kube/main.ts'],
+    'kube-api': ['The chart, CRDs and operator against a real API server', 'testing/e2e/kube/api/main.ts'],
+    lan: ['Multicast discovery and failover', 'testing/e2e/tracker/lan/main.ts'],
+    'port-mapping': ['The agent behind a router with miniupnpd', 'testing/e2e/agent/port-mapping/main.ts'],
     pwa: ['The web UI in Chromium', 'pwa/e2e/main.ts'],
-    qbittorrent: ["The agent's qBittorrent Web API, beside qBittorrent", 'e2e/qbittorrent/main.ts'],
-    release: ['The artifacts of a release, installed and started without privileges', 'e2e/release/main.ts'],
+    qbittorrent: [
+      "The agent's qBittorrent Web API, beside qBittorrent",
+      'testing/e2e/agent/qbittorrent/main.ts',
+    ],
+    release: [
+      'The artifacts of a release, installed and started without privileges',
+      'testing/e2e/release/main.ts',
+    ],
     services: [
       'The tracker API from Node.js, Python and a browser',
-      '--disable-warning=ExperimentalWarning e2e/services/main.ts',
+      '--disable-warning=ExperimentalWarning testing/e2e/tracker/services/main.ts',
     ],
     shards: [
       'Adding and removing shards under load, and every front end across shards',
-      'e2e/shards/main.ts',
+      'testing/e2e/cluster/shards/main.ts',
     ],
-    upgrade: ['Rolling upgrade and rollback', 'e2e/upgrade/main.ts'],
-    webtorrent: ['WebTorrent clients across a failover', 'e2e/webtorrent/main.ts'],
+    upgrade: ['Rolling upgrade and rollback', 'testing/e2e/cluster/upgrade/main.ts'],
+    webtorrent: ['WebTorrent clients across a failover', 'testing/e2e/clients/webtorrent/main.ts'],
   },
   sim: {
     agent: ['Swarms of agents', 'agent/sim/sim.ts'],
@@ -53,7 +62,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
   generate: {
     docs: ['The option reference pages', 'tracker/config/manual.ts', 'agent/startup/manual.ts'],
     manifests: ['The CRDs, manifests/ and the generated files of the chart', 'tools/chart/generate.ts'],
-    proto: ['The protobuf code', 'wire/proto/generate.ts'],
+    proto: ['The protobuf code', 'lib/wire/proto/generate.ts'],
     screenshots: ['Screenshots of every screen of the web UI', 'pwa/e2e/screenshots.ts'],
   },
 }

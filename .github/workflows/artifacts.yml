@@ -50,7 +50,7 @@ jobs:
           name: dist
           path: dist
       - run: npm install --global ./dist/skep-*.tgz
-      - run: node e2e/release/smoke.ts node "$(npm root --global)/skep/skep.js"
+      - run: node testing/e2e/release/smoke.ts node "$(npm root --global)/skep/skep.js"
 
   dockerfile:
     runs-on: ubuntu-24.04
@@ -67,6 +67,6 @@ jobs:
         env:
           SKEP_DATA_DIR: /data
         run: >-
-          node e2e/release/smoke.ts docker run --rm --network host --read-only --volume skep-data:/data
+          node testing/e2e/release/smoke.ts docker run --rm --network host --read-only --volume skep-data:/data
           --env SKEP_AGENT_PORT_MAPPING --env SKEP_AGENT_DHT --env SKEP_AGENT_DOWNLOAD_DIR=/data/files
           localhost/skep:dev

@@ -1,9 +1,9 @@
 // Parses and runs the `skep agent` subcommands (`add`, `list` and so on). They act on a running agent through
 // its control socket and print tables, or JSON with `--json`.
 
-import { type Command, newCommand } from '@skep/cli/command.ts'
-import { catchSignals } from '@skep/cli/signals.ts'
-import { createInvocation, runSubcommands } from '@skep/cli/subcommand.ts'
+import { type Command, newCommand } from '@skep/runtime/command.ts'
+import { catchSignals } from '@skep/runtime/signals.ts'
+import { createInvocation, runSubcommands } from '@skep/runtime/subcommand.ts'
 import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
 import { addConnectionOptions, connectToAgent } from './connection-options.ts'
 import { LIMIT_COMMANDS } from './limit.ts'

@@ -3,10 +3,10 @@
 
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type Command, ExitError, UsageError } from '@skep/cli/command.ts'
-import { describeFileError } from '@skep/cli/errors.ts'
-import { NO_PERMISSION, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { trustCaFile } from '@skep/cli/tls/trust.ts'
+import { type Command, ExitError, UsageError } from '@skep/runtime/command.ts'
+import { describeFileError } from '@skep/runtime/errors.ts'
+import { NO_PERMISSION, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { trustCaFile } from '@skep/runtime/tls/trust.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { AgentClient } from './connection.ts'
 

@@ -1,8 +1,8 @@
 // The CLI's WebSocket connection to a running agent. It matches responses to commands and passes on state
 // updates. Reconnecting is left to the caller.
 
-import { ExitError } from '@skep/cli/command.ts'
-import { FAILURE, NO_PERMISSION, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
+import { ExitError } from '@skep/runtime/command.ts'
+import { FAILURE, NO_PERMISSION, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/runtime/exit-codes.ts'
 import type { CommandInput, ErrorCode, MessageFromAgent, Results } from '@skep/wire/agent/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import { WebSocket } from 'ws'

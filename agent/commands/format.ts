@@ -1,9 +1,9 @@
 // Formats torrents, files and peers for the terminal. Lines are aligned and truncated to the terminal width,
 // and untrusted names are sanitized.
 
-import { formatRoughDuration } from '@skep/cli/options/values.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import { type Column, fixedWidthTable } from '@skep/cli/terminal/table.ts'
+import { formatRoughDuration } from '@skep/runtime/options/values.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
+import { type Column, fixedWidthTable } from '@skep/runtime/terminal/table.ts'
 import type {
   AgentRow,
   Details,

@@ -1,10 +1,10 @@
 // The `skep agent limit` command. It shows and sets global, per-torrent and per-peer rate limits, and the
 // alternative limits with their schedule.
 
-import { UsageError } from '@skep/cli/command.ts'
-import { type ArgumentType, parseArgumentOrNone, parseChoice } from '@skep/cli/options/arguments.ts'
-import { parseBytes } from '@skep/cli/options/values.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { type ArgumentType, parseArgumentOrNone, parseChoice } from '@skep/runtime/options/arguments.ts'
+import { parseBytes } from '@skep/runtime/options/values.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { Settings, TorrentRow } from '@skep/wire/agent/control.ts'
 import { DAY_NAMES, formatLimitSettings, formatRateLimits } from './format.ts'
 import { type AgentSubcommand, type CommandContext, findTorrents, infoHashesOf } from './subcommand.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createInvocation } from '@skep/cli/subcommand.ts'
+import { createInvocation } from '@skep/runtime/subcommand.ts'
 import { Fixture, singleFileTorrent } from '../test/ownership.case.ts'
 import { SUBCOMMANDS } from './commands.ts'
 

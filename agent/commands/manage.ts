@@ -1,17 +1,17 @@
 // The `skep agent` commands for managing a library: `queue`, `goal`, `category`, `trackers`, `reannounce`,
 // `passkey` and `settings`. Without arguments that change something, each prints the current values.
 
-import { ExitError, UsageError } from '@skep/cli/command.ts'
-import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
+import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import {
   type ArgumentType,
   parseArgument,
   parseArgumentOrNone,
   parseChoice,
   WHOLE_NUMBER,
-} from '@skep/cli/options/arguments.ts'
-import { formatRoughDuration, parseBytes, parseMilliseconds } from '@skep/cli/options/values.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+} from '@skep/runtime/options/arguments.ts'
+import { formatRoughDuration, parseBytes, parseMilliseconds } from '@skep/runtime/options/values.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { GoalOverrides, SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData } from '@skep/wire/agent/seeding.ts'
 import { formatCount } from '@skep/wire/format.ts'

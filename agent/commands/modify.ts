@@ -2,10 +2,10 @@
 // `move`, `rename`, `prioritize` and `connect`, and also `port`. Arguments are resolved before any change is
 // made.
 
-import { UsageError } from '@skep/cli/command.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
-import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/cli/options/arguments.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { OK } from '@skep/runtime/exit-codes.ts'
+import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/runtime/options/arguments.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { FilePriority, KeptFile, KeptFiles, PeerPriority, TorrentRow } from '@skep/wire/agent/control.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { selectFiles } from './selectors.ts'

@@ -1,12 +1,12 @@
 // The `skep agent pair` and `devices` commands, which grant and revoke access for phones and browsers. No QR
 // code is shown if the agent is reachable only from its own machine.
 
-import { UsageError } from '@skep/cli/command.ts'
-import { formatMilliseconds } from '@skep/cli/options/values.ts'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
-import { formatColumns } from '@skep/cli/terminal/table.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { formatMilliseconds } from '@skep/runtime/options/values.ts'
+import { formatSuggestion } from '@skep/runtime/suggest.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
+import { skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
+import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
 import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { encode } from 'uqr'

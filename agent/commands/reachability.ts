@@ -1,7 +1,7 @@
 // Formats the agent's reachability for the terminal.
 
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { Reachability, ReachabilityState } from '@skep/wire/agent/reachability.ts'
 
 const TEXTS: Readonly<Record<ReachabilityState, readonly [verdict: string, advice: string]>> = {

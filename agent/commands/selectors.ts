@@ -1,8 +1,8 @@
 // Resolves command-line arguments to torrents and files. A torrent can be given as an info-hash in any
 // encoding, an info-hash prefix, a magnet link, its exact name, or `all`. Ambiguous arguments are errors.
 
-import { ExitError, UsageError } from '@skep/cli/command.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 

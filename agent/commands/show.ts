@@ -1,6 +1,6 @@
 // The read-only commands `skep agent list`, `show`, `network` and `media`.
 
-import { outputWidth } from '@skep/cli/terminal/table.ts'
+import { outputWidth } from '@skep/runtime/terminal/table.ts'
 import type { ListResult } from '@skep/wire/agent/control.ts'
 import { formatAgentSummary, formatProgressLine, formatTorrentDetails, formatTorrentTable } from './format.ts'
 import { formatReachability } from './reachability.ts'

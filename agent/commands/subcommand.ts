@@ -2,7 +2,7 @@
 // commands.
 
 import { resolve } from 'node:path'
-import type { Invocation, Subcommand } from '@skep/cli/subcommand.ts'
+import type { Invocation, Subcommand } from '@skep/runtime/subcommand.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import type { AgentClient } from './connection.ts'
 import { selectTorrent, selectTorrents } from './selectors.ts'

@@ -1,10 +1,10 @@
 // Subscribes to an agent's state and displays it as a live terminal view or as plain lines. Patches are
 // merged, so only the latest state is kept.
 
-import type { ExitError } from '@skep/cli/command.ts'
-import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
-import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
-import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import type { ExitError } from '@skep/runtime/command.ts'
+import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
+import { LiveScreen } from '@skep/runtime/terminal/live-screen.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/runtime/terminal/screen.ts'
 import type { ListResult, MessageFromAgent, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
 import { hasAllWantedData } from '@skep/wire/agent/seeding.ts'
 import type { AgentClient } from './connection.ts'

@@ -7,7 +7,7 @@
 // unresolved, so its addresses cannot be checked. Only names that are local by their form are rejected.
 
 import { networkInterfaces } from 'node:os'
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { matchesPrefix, type Scope, scopeOf, scopeOfBytes } from '@skep/wire/net/scope.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'

@@ -2,7 +2,7 @@
 // Binding to the interface's address is not enough, because Linux routes by destination.
 
 import { networkInterfaces } from 'node:os'
-import { UsageError } from '@skep/cli/command.ts'
+import { UsageError } from '@skep/runtime/command.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import { loadFfiLibrary } from '../storage/fs/native.ts'
 

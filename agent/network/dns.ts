@@ -6,7 +6,7 @@ import type { Socket } from 'node:dgram'
 import { Resolver } from 'node:dns'
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
-import { parseEndpoint } from '@skep/cli/options/values.ts'
+import { parseEndpoint } from '@skep/runtime/options/values.ts'
 import dnsPacket from 'dns-packet'
 
 const DNS_PORT = 53

@@ -1,5 +1,5 @@
 // Tests the listen port command, the blocklist and the proxy's error paths on loopback. The scenarios in
-// e2e/agent/vpn.ts test `--bind-interface` and a real proxy with packet captures.
+// testing/e2e/agent/vpn.ts test `--bind-interface` and a real proxy with packet captures.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -11,7 +11,7 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
-import { OPTIONAL_PROXY } from '@skep/cli/options/values.ts'
+import { OPTIONAL_PROXY } from '@skep/runtime/options/values.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import { decodeDht, encodeQuery } from '@skep/wire/bittorrent/dht.ts'
 import fc from 'fast-check'

@@ -1,6 +1,6 @@
 // The type of the services that all torrents in a session share.
 
-import type { Logger } from '@skep/cli/log.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import type { DatasetAccess } from '../discovery/dataset-access.ts'
 import type { Dht } from '../discovery/dht/dht.ts'
 import type { LanTrackerDiscovery } from '../discovery/local/clusters.ts'

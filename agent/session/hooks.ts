@@ -4,7 +4,7 @@
 
 import { spawn } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Logger } from '@skep/cli/log.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { newAddressPolicy } from '../network/address-policy.ts'
 import { limitConcurrency } from '../network/concurrency.ts'

@@ -1,5 +1,5 @@
 // Applies the queue, the seeding goals and slow seeding to the session's torrents, and reports their errors
-// to the error hook. The rules are in policy/queue.ts and wire/agent/seeding.ts.
+// to the error hook. The rules are in policy/queue.ts and lib/wire/agent/seeding.ts.
 
 import type { Command, TorrentRow } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'

@@ -82,7 +82,7 @@ test('a torrent added by both magnet link and .torrent file is paused if either 
 })
 
 test('a hybrid torrent is listed once, whether it is added by its v1 or v2 magnet link or by file', async (t) => {
-  const bytes = await readFile(new URL('../../wire/testdata/metainfo/hybrid.torrent', import.meta.url))
+  const bytes = await readFile(new URL('../../lib/wire/testdata/metainfo/hybrid.torrent', import.meta.url))
   const { infoHashV1, infoHashV2, name } = readTorrent(bytes)
   const v1 = magnetLink({ infoHashV1, infoHashV2: null })
   const v2 = magnetLink({ infoHashV1: null, infoHashV2 })

@@ -1,5 +1,5 @@
 // Builds the read-only views of a torrent and its files, peers, pieces and trackers, as defined in
-// wire/agent/control.ts.
+// lib/wire/agent/control.ts.
 
 import type {
   FileRow,

@@ -3,8 +3,8 @@
 
 import { realpath } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
-import { UsageError } from '@skep/cli/command.ts'
-import type { Logger } from '@skep/cli/log.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { Datasets } from '../session/datasets/datasets.ts'
 import { CommandHandler } from '../session/handlers.ts'

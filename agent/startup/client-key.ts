@@ -1,8 +1,8 @@
 // Loads the client key that signs announces to private trackers (`--client-key-file`).
 
 import { readFile } from 'node:fs/promises'
-import { UsageError } from '@skep/cli/command.ts'
-import { describeFileError } from '@skep/cli/errors.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { describeFileError } from '@skep/runtime/errors.ts'
 import { readClientKey } from '@skep/wire/crypto/signing.ts'
 import { TrackerRequestSigner } from '../discovery/trackers/signer.ts'
 

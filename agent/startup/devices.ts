@@ -2,8 +2,8 @@
 // being treated as empty, so that repairing it restores all devices.
 
 import { join } from 'node:path'
-import { UsageError } from '@skep/cli/command.ts'
-import type { Logger } from '@skep/cli/log.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import { DeviceRegistry, type StoredDevice } from '../api/auth/devices.ts'
 import { writeStateFile } from '../session/state/state-store.ts'
 import { readFileIfExists } from '../storage/fs/state-files.ts'

@@ -2,7 +2,7 @@
 // docs`.
 
 import { writeFileSync } from 'node:fs'
-import { renderOptionTables } from '@skep/cli/options/manual.ts'
+import { renderOptionTables } from '@skep/runtime/options/manual.ts'
 import { createAgentMetrics } from '../startup/metrics.ts'
 import { AGENT_OPTION_TABLE } from './options.ts'
 

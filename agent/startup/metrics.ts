@@ -1,8 +1,8 @@
 // The agent's Prometheus metrics, which are also listed in docs/agent-options.md. Label values never come
 // from torrents or peers.
 
-import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
-import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
+import { addProcessMetrics } from '@skep/runtime/process-metrics.ts'
+import { Counter, Gauge, Registry } from '@skep/runtime/prometheus.ts'
 import type { TorrentState } from '@skep/wire/agent/control.ts'
 import { REACHABILITY_STATES } from '@skep/wire/agent/reachability.ts'
 import type { SessionContext } from '../session/context.ts'

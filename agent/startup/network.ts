@@ -3,9 +3,9 @@
 
 import { readFile } from 'node:fs/promises'
 import { gunzipSync } from 'node:zlib'
-import { UsageError } from '@skep/cli/command.ts'
-import type { Logger } from '@skep/cli/log.ts'
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
 import { Blocklist } from '../network/blocklist.ts'
 import { BoundInterface, isLoopback } from '../network/bound-interface.ts'

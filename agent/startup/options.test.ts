@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { mergeLayers } from '@skep/cli/options/layers.ts'
+import { mergeLayers } from '@skep/runtime/options/layers.ts'
 import { renderOptionsDocument } from './manual.ts'
 import { AGENT_OPTION_TABLE } from './options.ts'
 

@@ -1,8 +1,8 @@
 // The option table of `skep agent`. It defines the help text, environment variables, the `agent:` section of
 // the config file, `--print-config` and shell completion. Runtime settings are defined in
-// wire/agent/control.ts.
+// lib/wire/agent/control.ts.
 
-import { type Option, type OptionTable, optionKeys } from '@skep/cli/options/options.ts'
+import { type Option, type OptionTable, optionKeys } from '@skep/runtime/options/options.ts'
 import {
   ADDRESS,
   CONTACT,
@@ -28,7 +28,7 @@ import {
   SWITCH,
   TRACKERS,
   WEB_ORIGINS,
-} from '@skep/cli/options/values.ts'
+} from '@skep/runtime/options/values.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import type { EncryptionPolicy } from '../peer/connection-manager.ts'

@@ -1,8 +1,8 @@
 // Opens listening ports. A port that the user specified must be available. If a default port is taken, a free
 // one is used with a warning, so that several agents can run on one machine.
 
-import type { Logger } from '@skep/cli/log.ts'
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 
 /** Thrown if a port cannot be bound. The message names the option to change. */
 export class PortInUseError extends Error {}

@@ -2,8 +2,8 @@
 // unreadable file is an error and is not replaced, because existing subscriptions depend on its key.
 
 import { join } from 'node:path'
-import { UsageError } from '@skep/cli/command.ts'
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { pushAddressPolicy } from '@skep/wire/agent/push.ts'
 import { NotificationDetector } from '../api/push/events.ts'
 import { PushNotifier, type StoredPushState } from '../api/push/subscriptions.ts'

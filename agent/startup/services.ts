@@ -3,7 +3,7 @@
 
 import { randomInt } from 'node:crypto'
 import { join } from 'node:path'
-import { trustCaFile } from '@skep/cli/tls/trust.ts'
+import { trustCaFile } from '@skep/runtime/tls/trust.ts'
 import { DatasetAccess } from '../discovery/dataset-access.ts'
 import { DEFAULT_BOOTSTRAP_NODES, Dht } from '../discovery/dht/dht.ts'
 import { openLanTrackerDiscovery } from '../discovery/local/clusters.ts'

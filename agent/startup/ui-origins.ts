@@ -1,7 +1,7 @@
 // Computes the origins at which other devices can open this agent's web UI. With TLS, it prefers the names
 // and addresses that the certificate covers.
 
-import { addressesForHost } from '@skep/cli/addresses.ts'
+import { addressesForHost } from '@skep/runtime/addresses.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 
 const LOOPBACK_HOST_PATTERN = /^(localhost|127\..*|\[::1\])$/i

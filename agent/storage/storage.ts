@@ -2,7 +2,7 @@
 // written piece by piece. Only verified pieces are served to peers. If the disk is full or missing,
 // operations wait and retry.
 
-import { LEAF_BYTES } from '../../wire/bittorrent/merkle.ts'
+import { LEAF_BYTES } from '../../lib/wire/bittorrent/merkle.ts'
 import { hasBit, setBit } from '../torrent/state/bitfield.ts'
 import { sleepUnlessAborted } from './fs/sleep.ts'
 import { FileChangedError } from './guard/errors.ts'

@@ -3,7 +3,7 @@
 
 import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import type { Contents } from '../../wire/bittorrent/contents.ts'
+import type { Contents } from '../../lib/wire/bittorrent/contents.ts'
 import { bitfieldByteLength } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
 import { replaceFileAtomically } from './fs/atomic-write.ts'

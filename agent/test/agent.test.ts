@@ -20,7 +20,7 @@ test('adds a .torrent file from the watch directory once, after it is completely
   const baseDir = await makeTempDir(t)
   const watchDir = join(baseDir, 'watched')
   const { client } = await startTestAgent(baseDir, { watchDir })
-  const torrent = new URL('../../wire/testdata/metainfo/v1.torrent', import.meta.url)
+  const torrent = new URL('../../lib/wire/testdata/metainfo/v1.torrent', import.meta.url)
   const bytes = await readFile(torrent)
   const path = join(watchDir, 'some.torrent')
   const renamed = waitForFileEvent(watchDir, 'some.torrent.added')

@@ -1,5 +1,5 @@
-// Tests which files the `import` command trusts and takes over. e2e/import tests the profiles of real
-// clients.
+// Tests which files the `import` command trusts and takes over. testing/e2e/agent/import tests the profiles
+// of real clients.
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'

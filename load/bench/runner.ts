@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process'
 import { chmodSync, existsSync, mkdtempSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { InvalidArgumentError, integerArgumentParser } from '@skep/cli/command.ts'
+import { InvalidArgumentError, integerArgumentParser } from '@skep/runtime/command.ts'
 import { runIpCommand } from '@skep/testing/harness/network.ts'
 import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
 import {

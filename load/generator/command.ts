@@ -8,9 +8,9 @@ import {
   InvalidArgumentError,
   integerArgumentParser,
   newCommand,
-} from '@skep/cli/command.ts'
-import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
-import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
+} from '@skep/runtime/command.ts'
+import { parseArgsOrExitCode, printErrorLines } from '@skep/runtime/errors.ts'
+import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/runtime/exit-codes.ts'
 import { residentBytes } from '../stats/process-cost.ts'
 import { formatFixed, formatTable, formatWithSuffix } from '../stats/table.ts'
 import { Generator } from './generator.ts'

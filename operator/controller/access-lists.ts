@@ -17,7 +17,8 @@ export type ObservedAccessList = {
   readonly isEnabled: boolean
   readonly revision: number
   /**
-   * Sorted entries of 40 hexadecimal digits: info hashes, or networks in the encoding of wire/net/network.ts.
+   * Sorted entries of 40 hexadecimal digits: info hashes, or networks in the encoding of
+   * lib/wire/net/network.ts.
    */
   readonly hexEntries: readonly string[]
 }

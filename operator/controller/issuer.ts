@@ -2,7 +2,7 @@
 // which signs short-lived certificates that are renewed well before they expire. Browsers trust them only if
 // the CA's ca.crt is installed.
 
-import { CertificateAuthority, createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
+import { CertificateAuthority, createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import type { IssueCertificate } from '../resources/certificates.ts'
 
 const CA_VALIDITY_DAYS = 3650

@@ -7,7 +7,7 @@ import { Agent } from 'node:http'
 import { isIPv6 } from 'node:net'
 import { type Client, Code, ConnectError, createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
-import { createPinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
+import { createPinnedAgent } from '@skep/runtime/tls/pinned-agent.ts'
 import { controlToken } from '@skep/wire/crypto/network-key.ts'
 import {
   Cluster,

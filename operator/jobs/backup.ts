@@ -7,8 +7,8 @@ import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } f
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { printErrorLines } from '@skep/cli/errors.ts'
-import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
+import { printErrorLines } from '@skep/runtime/errors.ts'
+import { FAILURE, OK, USAGE } from '@skep/runtime/exit-codes.ts'
 
 const SKEP_CLI_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** The kubelet reads the container's termination message from this file. */

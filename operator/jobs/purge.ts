@@ -4,7 +4,7 @@
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { printErrorLines } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/runtime/errors.ts'
 
 /** Directory entries that belong to the file system itself and are not deleted by a purge. */
 const FILE_NAMES_KEPT_BY_PURGE = ['lost+found']

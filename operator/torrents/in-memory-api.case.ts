@@ -1,5 +1,5 @@
 // Runs the Torrent reconciler against real agents, with the Kubernetes objects held in memory. The tests and
-// the dataset benchmark use it. e2e/kube runs the same reconciler on a real cluster.
+// the dataset benchmark use it. testing/e2e/kube runs the same reconciler on a real cluster.
 
 import type { KubeEventToRecord, KubeObject } from '../api/clients.ts'
 import type { Torrent } from '../api/types.ts'

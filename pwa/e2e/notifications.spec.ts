@@ -3,7 +3,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type BrowserContext, expect, type Page } from '@playwright/test'
-import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
+import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { startPushService } from '@skep/testing/push-service.ts'
 import { test } from './support/test.ts'

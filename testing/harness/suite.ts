@@ -10,8 +10,8 @@ import {
   InvalidArgumentError,
   integerArgumentParser,
   newCommand,
-} from '@skep/cli/command.ts'
-import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
+} from '@skep/runtime/command.ts'
+import { parseArgsOrExitCode } from '@skep/runtime/errors.ts'
 import { reportMissingPrerequisite } from '../prerequisites.ts'
 import { canCreateNamespaces, runInNamespaces } from './namespaces.ts'
 import { exitOnSignals } from './processes.ts'

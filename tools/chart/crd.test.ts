@@ -1,5 +1,5 @@
-// Tests the conversion of the operator's schemas to CRDs. e2e/kube-api/crd.kube.ts tests the CRDs against a
-// real API server.
+// Tests the conversion of the operator's schemas to CRDs. testing/e2e/kube/api/crd.kube.ts tests the CRDs
+// against a real API server.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

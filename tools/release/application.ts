@@ -69,9 +69,9 @@ function licenseTextsOf(folder: string, modules: readonly string[]): string[] {
 function thirdPartyNotices({ modulesByPackage }: ReleaseBundle): string {
   const section = (title: string, texts: readonly string[]): string =>
     [`${'='.repeat(80)}\n${title}`, ...texts].join('\n\n')
-  const raftFiles = ['raft/NOTICE', 'raft/licenses'].flatMap((path) => fileEntriesAt(ROOT, path))
+  const raftFiles = ['lib/raft/NOTICE', 'lib/raft/licenses'].flatMap((path) => fileEntriesAt(ROOT, path))
   const raft = section(
-    'raft/raft.wasm.zst',
+    'lib/raft/raft.wasm.zst',
     raftFiles.map(({ path }) => readText(join(ROOT, path))),
   )
   const packages = [...modulesByPackage].map(([folder, modules]) => {

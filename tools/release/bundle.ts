@@ -13,7 +13,7 @@ export const BUNDLE_DIR = 'bundle'
 /** The entry points by name. Each becomes `BUNDLE_DIR`/NAME.mjs. */
 const ENTRY_POINTS = {
   main: join(ROOT, 'main.ts'),
-  'compile-cache': join(ROOT, 'cli/startup/compile-cache.ts'),
+  'compile-cache': join(ROOT, 'lib/runtime/startup/compile-cache.ts'),
 }
 /** Matches a package that is loaded on demand. */
 const LAZY_REQUIRE_PATTERN = /createRequire\(import\.meta\.url\)\(\s*'([^']+)',?\s*\)/g

@@ -32,7 +32,7 @@ export const FILE_NAMES = {
 
 const ARCHIVE_PATHS = [
   'bin/skep',
-  'packaging',
+  'manifests/systemd',
   'SECURITY.md',
   'charts/skep/files/alerts.yaml',
   'charts/skep/files/dashboard.json',

@@ -1,12 +1,12 @@
 // Implements `skep discover`, which finds trackers on the local network by multicast. If it finds none, it
 // prints what to check.
 
-import { ExitError, newCommand } from '@skep/cli/command.ts'
-import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { durationBetween, parseArgument } from '@skep/cli/options/arguments.ts'
-import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
-import { createInvocation } from '@skep/cli/subcommand.ts'
-import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { ExitError, newCommand } from '@skep/runtime/command.ts'
+import { OK, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { durationBetween, parseArgument } from '@skep/runtime/options/arguments.ts'
+import { addFlags, resolveConfig } from '@skep/runtime/options/flags.ts'
+import { createInvocation } from '@skep/runtime/subcommand.ts'
+import { skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { type DiscoveredCluster, discoverClusters } from '../multicast/discovery-client.ts'
 import { listMulticastInterfaces } from '../multicast/links.ts'
 import { DISCOVER_COMMAND_OPTION_KEYS, OPTION_TABLE } from '../multicast/options.ts'

@@ -3,10 +3,10 @@
 // with `--replace`.
 
 import { Code, ConnectError } from '@connectrpc/connect'
-import { ExitError, integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
-import { printErrorLines } from '@skep/cli/errors.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
-import { createInvocation } from '@skep/cli/subcommand.ts'
+import { ExitError, integerArgumentParser, newCommand, UsageError } from '@skep/runtime/command.ts'
+import { printErrorLines } from '@skep/runtime/errors.ts'
+import { OK } from '@skep/runtime/exit-codes.ts'
+import { createInvocation } from '@skep/runtime/subcommand.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { PublishResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'

@@ -19,8 +19,8 @@ import {
   writeSync,
 } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { ExitError } from '@skep/cli/command.ts'
-import { IO, NO_PERMISSION, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
+import { ExitError } from '@skep/runtime/command.ts'
+import { IO, NO_PERMISSION, TEMPORARY, USAGE } from '@skep/runtime/exit-codes.ts'
 import { checkLogFormat } from '../replica/log/format.ts'
 import { LogFormatUnsupported } from '../replica/log/log.ts'
 

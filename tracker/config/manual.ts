@@ -1,7 +1,7 @@
 // Generates docs/reference/configuration.md from the option table. `npm run generate -- docs` runs this file.
 
 import { writeFileSync } from 'node:fs'
-import { renderOptionTables } from '@skep/cli/options/manual.ts'
+import { renderOptionTables } from '@skep/runtime/options/manual.ts'
 import { OPTION_TABLE } from './table.ts'
 
 /** Returns the complete text of docs/reference/configuration.md. */

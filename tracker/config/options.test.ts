@@ -5,14 +5,19 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { newCommand, UsageError } from '@skep/cli/command.ts'
-import { completionScript as completionOf } from '@skep/cli/options/completion.ts'
-import type { ConfigInputs as AnyGiven } from '@skep/cli/options/layers.ts'
-import { mergeLayers } from '@skep/cli/options/layers.ts'
-import { printConfig } from '@skep/cli/options/manual.ts'
-import { environmentVariableName, type Option } from '@skep/cli/options/options.ts'
-import { formatBytes, formatMilliseconds, parseBytes, parseMilliseconds } from '@skep/cli/options/values.ts'
-import { findClosestName } from '@skep/cli/suggest.ts'
+import { newCommand, UsageError } from '@skep/runtime/command.ts'
+import { completionScript as completionOf } from '@skep/runtime/options/completion.ts'
+import type { ConfigInputs as AnyGiven } from '@skep/runtime/options/layers.ts'
+import { mergeLayers } from '@skep/runtime/options/layers.ts'
+import { printConfig } from '@skep/runtime/options/manual.ts'
+import { environmentVariableName, type Option } from '@skep/runtime/options/options.ts'
+import {
+  formatBytes,
+  formatMilliseconds,
+  parseBytes,
+  parseMilliseconds,
+} from '@skep/runtime/options/values.ts'
+import { findClosestName } from '@skep/runtime/suggest.ts'
 import fc from 'fast-check'
 import * as v from 'valibot'
 import { requestTimeoutMsOf } from '../threads/timeouts.ts'

@@ -18,7 +18,7 @@ import {
   PORT,
   SWITCH,
   secondsOption,
-} from '@skep/cli/options/values.ts'
+} from '@skep/runtime/options/values.ts'
 import { isPublicUrl } from '@skep/wire/tracker/public-urls.ts'
 import { REPLICA_OPTIONS } from './replica-options.ts'
 import type { ConfigKey, OptionDefinitions } from './types.ts'

@@ -4,9 +4,9 @@
 
 import { closeSync, existsSync, fsyncSync, openSync, renameSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import { readConfigFile } from '@skep/cli/options/flags.ts'
-import type { ConfigFileText } from '@skep/cli/options/layers.ts'
-import { formatOptionValue } from '@skep/cli/options/manual.ts'
+import { readConfigFile } from '@skep/runtime/options/flags.ts'
+import type { ConfigFileText } from '@skep/runtime/options/layers.ts'
+import { formatOptionValue } from '@skep/runtime/options/manual.ts'
 import { OPTIONS } from './options.ts'
 import { type ConfigValueSources, OPTION_TABLE, type ResolvedTrackerConfig } from './table.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'

@@ -15,7 +15,7 @@ import {
   OPTIONAL_HOST_PORT,
   PORT,
   SWITCH,
-} from '@skep/cli/options/values.ts'
+} from '@skep/runtime/options/values.ts'
 import { MAX_SHARDS } from '../swarm/slots/ring/ring.ts'
 import type { OptionDefinitions } from './types.ts'
 

@@ -1,10 +1,10 @@
 // Connects the tracker's options (options.ts) and their cross-validation (validation.ts) to the generic
 // command-line parser.
 
-import type { Command } from '@skep/cli/command.ts'
-import * as flags from '@skep/cli/options/flags.ts'
-import type * as layers from '@skep/cli/options/layers.ts'
-import { type OptionTable, optionKeys } from '@skep/cli/options/options.ts'
+import type { Command } from '@skep/runtime/command.ts'
+import * as flags from '@skep/runtime/options/flags.ts'
+import type * as layers from '@skep/runtime/options/layers.ts'
+import { type OptionTable, optionKeys } from '@skep/runtime/options/options.ts'
 import { HELP_GROUPS, OPTIONS } from './options.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
 import { optionConflictError } from './validation.ts'

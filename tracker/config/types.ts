@@ -1,7 +1,7 @@
 // Types of a replica's configuration. The options and their descriptions are in options.ts.
 
-import type { Option } from '@skep/cli/options/options.ts'
-import type { NamedMemberAddress } from '@skep/cli/options/values.ts'
+import type { Option } from '@skep/runtime/options/options.ts'
+import type { NamedMemberAddress } from '@skep/runtime/options/values.ts'
 
 /** A replica's effective configuration, after merging all sources. */
 export type TrackerConfig = {

@@ -1,11 +1,11 @@
-// Client side of multicast tracker discovery (wire/tracker/discovery.ts). It uses node:dgram, so it works on
-// any platform. Responses are matched by transaction ID but are not authenticated.
+// Client side of multicast tracker discovery (lib/wire/tracker/discovery.ts). It uses node:dgram, so it works
+// on any platform. Responses are matched by transaction ID but are not authenticated.
 
 import { randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Endpoint } from '@skep/cli/options/values.ts'
+import type { Endpoint } from '@skep/runtime/options/values.ts'
 import { type Discovered, decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
 import { groupsForInterfaceFamilies, type NetworkInterface } from './links.ts'
 

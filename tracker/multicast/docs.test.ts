@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { renderOptionTables } from '@skep/cli/options/manual.ts'
+import { renderOptionTables } from '@skep/runtime/options/manual.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
 import { HELP_TEXT_BY_COUNTER, newSidecarEventCounts } from './counters.ts'
 import { createSidecarMetrics } from './metrics.ts'

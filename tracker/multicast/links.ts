@@ -3,7 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
-import type { Endpoint } from '@skep/cli/options/values.ts'
+import type { Endpoint } from '@skep/runtime/options/values.ts'
 
 export type InterfaceAddress = { readonly address: string; readonly prefixLength: number }
 

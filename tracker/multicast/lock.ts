@@ -3,7 +3,7 @@
 // named after the replica's proxy address, which the kernel releases however the process ends.
 
 import { createServer, type Server } from 'node:net'
-import { type Endpoint, formatEndpoint } from '@skep/cli/options/values.ts'
+import { type Endpoint, formatEndpoint } from '@skep/runtime/options/values.ts'
 
 export class SidecarLock {
   private readonly abstractSocketName: string

@@ -1,11 +1,11 @@
 // Implements `skep multicast`, a sidecar that connects a replica to its local network. Clients send requests
 // to a well-known multicast group, and the cluster's leader responds.
 
-import { newCommand } from '@skep/cli/command.ts'
-import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { openLogger } from '@skep/cli/log.ts'
-import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
-import { catchSignals } from '@skep/cli/signals.ts'
+import { newCommand } from '@skep/runtime/command.ts'
+import { OK, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { openLogger } from '@skep/runtime/log.ts'
+import { addFlags, resolveConfig } from '@skep/runtime/options/flags.ts'
+import { catchSignals } from '@skep/runtime/signals.ts'
 import { forceExitIfFileReadHangs } from '../threads/exit.ts'
 import { inheritReplicaEnvironment, OPTION_TABLE } from './options.ts'
 import { ProxyServer } from './proxy-command.ts'

@@ -1,8 +1,8 @@
 // The sidecar's Prometheus metrics, which docs/reference/metrics.md also lists. Labels never contain values
 // from the network.
 
-import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
-import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
+import { addProcessMetrics } from '@skep/runtime/process-metrics.ts'
+import { Counter, Gauge, Registry } from '@skep/runtime/prometheus.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
 import type { SidecarEventCounts } from './counters.ts'
 

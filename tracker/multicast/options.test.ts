@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { mergeLayers } from '@skep/cli/options/layers.ts'
+import { mergeLayers } from '@skep/runtime/options/layers.ts'
 import { type MulticastConfig, OPTION_TABLE } from './options.ts'
 
 function resolvedPortsForFlags(flags: Partial<Record<keyof MulticastConfig, string>>): number[] {

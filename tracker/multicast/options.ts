@@ -1,7 +1,7 @@
 // The option table of `skep multicast`, from which its help, environment variables, config file and
 // `--print-config` are derived.
 
-import { type Option, type OptionTable, optionKeys } from '@skep/cli/options/options.ts'
+import { type Option, type OptionTable, optionKeys } from '@skep/runtime/options/options.ts'
 import {
   ENDPOINT,
   type Endpoint,
@@ -10,7 +10,7 @@ import {
   LOOPBACK_LIST,
   multicastGroupOption,
   PORT,
-} from '@skep/cli/options/values.ts'
+} from '@skep/runtime/options/values.ts'
 import { DISCOVERY_GROUP_4, DISCOVERY_GROUP_6, DISCOVERY_PORT } from '@skep/wire/tracker/discovery.ts'
 import { OPTIONS as TRACKER } from '../config/options.ts'
 import type { TrackerConfig } from '../config/types.ts'

@@ -5,8 +5,8 @@
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
-import type { Logger } from '@skep/cli/log.ts'
-import { type Endpoint, formatEndpoint, parseEndpoint } from '@skep/cli/options/values.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import { type Endpoint, formatEndpoint, parseEndpoint } from '@skep/runtime/options/values.ts'
 import { discoverClusters, openQuerySocket } from './discovery-client.ts'
 import { groupsForInterfaceFamilies, type NetworkInterface, watchNetworkInterfaces } from './links.ts'
 import { LoopbackProxy, type OutgoingDatagram } from './loopback-proxy.ts'

@@ -2,7 +2,7 @@
 // unicast. The replica decides whether to respond, so that at most one replica does. Datagrams from off-link
 // senders are dropped. The request path does not allocate.
 
-import type { Endpoint } from '@skep/cli/options/values.ts'
+import type { Endpoint } from '@skep/runtime/options/values.ts'
 import { isMapped, mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import {
   DISCOVERY_QUERY,

@@ -2,7 +2,7 @@
 // request gets a PROXY v2 header with its source, destination and arrival time. The SPP header of the
 // response repeats the addresses, so no state is kept here. Datagrams from any other sender are ignored.
 
-import type { Endpoint } from '@skep/cli/options/values.ts'
+import type { Endpoint } from '@skep/runtime/options/values.ts'
 import {
   MAX_PROXY_V2_BYTES,
   mappedAddress,

@@ -2,7 +2,7 @@
 // key. The state is discarded if the replica rejects the key or stops responding.
 
 import { Code, ConnectError } from '@connectrpc/connect'
-import { type Endpoint, formatEndpoint } from '@skep/cli/options/values.ts'
+import { type Endpoint, formatEndpoint } from '@skep/runtime/options/values.ts'
 import { Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type ClusterClient, clusterClient } from '../admin/client/client.ts'
 import { deriveControlApiToken } from '../admin/keys/network-key.ts'

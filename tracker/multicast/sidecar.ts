@@ -3,8 +3,8 @@
 // replica, and leaves them if the replica rejects its key.
 
 import type { Server } from 'node:http'
-import type { Logger } from '@skep/cli/log.ts'
-import { startProbeServer } from '@skep/cli/probe-server.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import { startProbeServer } from '@skep/runtime/probe-server.ts'
 import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { networkKeyPath, WatchedNetworkKeys } from '../admin/keys/network-key.ts'
 import { newSidecarEventCounts } from './counters.ts'

@@ -2,7 +2,7 @@
 // interface, kernel receive timestamps, and batched I/O as in tracker/frontend/udp. Requires Linux 5.7 or
 // newer, because older kernels need a capability for SO_BINDTODEVICE.
 
-import type { Endpoint } from '@skep/cli/options/values.ts'
+import type { Endpoint } from '@skep/runtime/options/values.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
 import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'

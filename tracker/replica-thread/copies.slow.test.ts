@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { cp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { COPY } from '@skep/cli/exit-codes.ts'
+import { COPY } from '@skep/runtime/exit-codes.ts'
 import { countSeeders } from './front-end.case.ts'
 import {
   addPeersAndAssertApplied,

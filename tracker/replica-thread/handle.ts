@@ -2,8 +2,17 @@
 // never restarted. If it exits, `whenFailed` gives the reason and the process must exit too.
 
 import { Worker } from 'node:worker_threads'
-import { ExitError } from '@skep/cli/command.ts'
-import { COPY, INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
+import { ExitError } from '@skep/runtime/command.ts'
+import {
+  COPY,
+  INTERNAL,
+  IO,
+  NO_PERMISSION,
+  OK,
+  TEMPORARY,
+  UNAVAILABLE,
+  USAGE,
+} from '@skep/runtime/exit-codes.ts'
 import { residentMemoryRanges } from '../swarm/snapshot/snapshot.ts'
 import type { StoreBuffers } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'

@@ -3,7 +3,7 @@
 // memory.
 
 import { randomBytes } from 'node:crypto'
-import { describeFileError } from '@skep/cli/errors.ts'
+import { describeFileError } from '@skep/runtime/errors.ts'
 import type { LogStore } from '../replica/log/log.ts'
 import { memberIdFromRandomWords } from '../replica/membership/bootstrap/decide.ts'
 import { type BackupRestore, BootstrapError } from '../replica/membership/bootstrap/flow.ts'

@@ -3,8 +3,8 @@
 
 import { closeSync } from 'node:fs'
 import { networkInterfaces, totalmem } from 'node:os'
-import type { Source } from '@skep/cli/options/layers.ts'
-import { formatBytes, formatEndpoint } from '@skep/cli/options/values.ts'
+import type { Source } from '@skep/runtime/options/layers.ts'
+import { formatBytes, formatEndpoint } from '@skep/runtime/options/values.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation.ts'

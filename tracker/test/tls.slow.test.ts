@@ -9,7 +9,7 @@ import { Agent, get } from 'node:https'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from 'node:tls'
-import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
+import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { WebSocket } from 'ws'
 import { announcePath, createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './process.case.ts'
 

@@ -1,7 +1,7 @@
 // Process exit that does not wait for reads on a hung file system.
 
-import { countHungReads } from '@skep/cli/files/settled-file.ts'
-import { flushOutput } from '@skep/cli/process-setup.ts'
+import { countHungReads } from '@skep/runtime/files/settled-file.ts'
+import { flushOutput } from '@skep/runtime/process-setup.ts'
 
 /**
  * Returns `code` for a normal exit. If a file read is hung, flushes the output and exits immediately instead,

@@ -4,7 +4,7 @@
 
 import { createHmac, randomBytes } from 'node:crypto'
 import { isIP } from 'node:net'
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import type { DeviceRegistry, Principal } from './devices.ts'
 import { secretsEqual } from './secrets.ts'

@@ -3,7 +3,7 @@
 // also revokes the devices paired through it, because a stolen device could have paired others.
 
 import { randomBytes } from 'node:crypto'
-import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
+import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import type { DeviceRow } from '@skep/wire/agent/control.ts'
 import type { PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CommandError } from '../../session/state/command-error.ts'

@@ -5,7 +5,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
+import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import type { Media as MediaUrl } from '@skep/wire/agent/control.ts'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { ControlledAgent, MediaFile } from '../../session/state/controlled-agent.ts'

@@ -2,7 +2,7 @@
 // oversized requests. A failed attempt reveals only a one-word reason.
 
 import type { IncomingMessage } from 'node:http'
-import { ipNetworkKeyOf } from '@skep/cli/limits/handshake-limits.ts'
+import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 import { readPairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { DeviceRegistry } from '../auth/devices.ts'

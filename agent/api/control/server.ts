@@ -5,9 +5,9 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
-import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
+import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
+import { limitUnauthenticatedConnections } from '@skep/runtime/limits/server-connections.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import {
   CLOSE,

@@ -10,7 +10,7 @@ import {
   type PushResult,
   type PushSubscriptionInfo,
   sendPushMessage,
-} from '@skep/cli/push.ts'
+} from '@skep/runtime/push.ts'
 import type { AgentNotification } from '@skep/wire/agent/notification.ts'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { PushApi } from '../../session/state/controlled-agent.ts'

@@ -1,7 +1,7 @@
 // The agent as the qBittorrent Web API uses it. Every change is a control command, which is validated like
 // one from a WebSocket.
 
-import type { Logger } from '@skep/cli/log.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import { type CommandInput, type Results, readCommand, type TorrentRow } from '@skep/wire/agent/control.ts'
 import type { CommandHandler } from '../../session/handlers.ts'
 import type { ControlPortCommandName } from '../../session/state/controlled-agent.ts'

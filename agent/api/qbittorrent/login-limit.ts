@@ -2,7 +2,7 @@
 // guesses need not wait for the response to a wrong guess.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ipNetworkKeyOf } from '@skep/cli/limits/handshake-limits.ts'
+import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 import { type ConcurrencyLimit, limitConcurrency } from '../../network/concurrency.ts'
 import type { Principal } from '../auth/devices.ts'
 import { ApiError } from './form.ts'

@@ -3,7 +3,7 @@
 // 403, because that status makes tools log in.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { Logger } from '@skep/cli/log.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import { MAX_CONTROL_MESSAGE_BYTES } from '@skep/wire/agent/control-socket.ts'
 import type { CommandHandler } from '../../session/handlers.ts'
 import { CommandError } from '../../session/state/command-error.ts'

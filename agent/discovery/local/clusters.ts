@@ -1,4 +1,4 @@
-// Discovers Skep trackers on the local network by multicast (wire/tracker/discovery.ts). Queries are sent
+// Discovers Skep trackers on the local network by multicast (lib/wire/tracker/discovery.ts). Queries are sent
 // only while a torrent needs a tracker. Any host on the network can respond, so only URLs on the local
 // network are accepted, and they are used only for torrents without trackers of their own.
 

@@ -1,5 +1,5 @@
-// Signs tracker requests with the agent's client key (wire/crypto/signing.ts). The key itself is never sent.
-// The caller decides which trackers get signatures.
+// Signs tracker requests with the agent's client key (lib/wire/crypto/signing.ts). The key itself is never
+// sent. The caller decides which trackers get signatures.
 
 import { createHmac, randomBytes } from 'node:crypto'
 import {

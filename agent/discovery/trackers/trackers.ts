@@ -71,7 +71,7 @@ export type TrackerClientOptions = {
 export type TorrentAnnounceOptions = {
   /** The 20-byte peer ID used in handshakes. */
   readonly peerId: Uint8Array
-  /** The torrent's 20-byte infohashes (see wire/bittorrent/metainfo.ts). A hybrid torrent has two. */
+  /** The torrent's 20-byte infohashes (see lib/wire/bittorrent/metainfo.ts). A hybrid torrent has two. */
   readonly infoHashes: readonly Uint8Array[]
   /** The torrent's own tracker tiers (BEP 12). A tier is used only if the earlier ones fail. */
   readonly tiers: TieredUrls

@@ -3,7 +3,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import type { Logger } from '@skep/cli/log.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import type { PortMapping, Reachability } from '@skep/wire/agent/reachability.ts'
 import { parseIPv4 } from '@skep/wire/net/ip.ts'
 import type { MappingRequest } from '@skep/wire/net/pcp.ts'

@@ -2,7 +2,7 @@
 // also uses, and routes each packet by address, port and connection ID.
 
 import { randomInt } from 'node:crypto'
-import { ipNetworkKeyOf } from '@skep/cli/limits/handshake-limits.ts'
+import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 import {
   decodeUtpPacket,
   isUtpDatagram,

@@ -2,8 +2,8 @@
 // paths to seed from. Creation fails if a file changes during hashing or if there would be too many pieces.
 
 import { basename, dirname, join } from 'node:path'
-import { NODE_BYTES } from '../../../wire/bittorrent/merkle.ts'
-import { type Metainfo, readMetainfo } from '../../../wire/bittorrent/metainfo.ts'
+import { NODE_BYTES } from '../../../lib/wire/bittorrent/merkle.ts'
+import { type Metainfo, readMetainfo } from '../../../lib/wire/bittorrent/metainfo.ts'
 import { statRegularFiles } from '../../storage/fs/file-state.ts'
 import { FileHandleCache } from '../../storage/fs/handles.ts'
 import { FileLayout } from '../../storage/fs/layout.ts'

@@ -1,20 +1,20 @@
 // Encodes a new .torrent file (BEP 3, 12, 19, 27, 47 and 52) from precomputed hashes. The layout matches
 // libtorrent and mktorrent, so the same files get the same info-hash with any of these tools.
 
-import { type Encodable, encode, latin1 } from '../../../wire/bittorrent/bencode.ts'
+import { type Encodable, encode, latin1 } from '../../../lib/wire/bittorrent/bencode.ts'
 import {
   type ContentFile,
   type Contents,
   type Hash,
   METAINFO_LIMITS,
-} from '../../../wire/bittorrent/contents.ts'
+} from '../../../lib/wire/bittorrent/contents.ts'
 import {
   LEAF_BYTES,
   merkleRoot,
   NODE_BYTES,
   treeHeightFor,
   treeWidthFor,
-} from '../../../wire/bittorrent/merkle.ts'
+} from '../../../lib/wire/bittorrent/merkle.ts'
 import type { SourceListing } from './files.ts'
 
 export type TorrentVersion = 'v1' | 'v2' | 'hybrid'

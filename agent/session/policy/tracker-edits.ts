@@ -1,6 +1,6 @@
 // Computes a torrent's tracker lists after an edit by the user.
 
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { Command } from '@skep/wire/agent/control.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import { trackerOrigin } from '../../discovery/trackers/trackers.ts'

@@ -4,7 +4,7 @@
 import type { Stats } from 'node:fs'
 import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, relative, resolve, sep } from 'node:path'
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { Folder } from '@skep/wire/agent/control.ts'
 import { WriteBoundary } from '../../storage/guard/boundary.ts'
 import { CommandError } from './command-error.ts'

@@ -2,8 +2,8 @@
 // were changed at run time, so the startup options keep applying to all others.
 
 import { join, resolve } from 'node:path'
-import { UsageError } from '@skep/cli/command.ts'
-import type { Logger } from '@skep/cli/log.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import type { Category, Settings } from '@skep/wire/agent/control.ts'
 import { categoryNameSchema, settingsFields } from '@skep/wire/agent/control-fields.ts'
 import * as v from 'valibot'

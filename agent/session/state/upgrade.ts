@@ -3,7 +3,7 @@
 
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { UsageError } from '@skep/cli/command.ts'
+import { UsageError } from '@skep/runtime/command.ts'
 import { exists } from '../../storage/fs/file-state.ts'
 import { readFileIfExists } from '../../storage/fs/state-files.ts'
 

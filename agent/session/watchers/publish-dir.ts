@@ -6,7 +6,7 @@ import { hash } from 'node:crypto'
 import { readdir } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import type { Logger } from '@skep/cli/log.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import { isHiddenOrSystemFile, listSourceFiles } from '../create/files.ts'
 import type { PublishDirOrigin, TorrentRecord } from '../state/state-store.ts'
 

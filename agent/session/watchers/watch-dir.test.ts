@@ -11,7 +11,7 @@ const makeMagnetLink = (name: string): string => `magnet:?xt=urn:btih:${name.rep
 test('adds every valid file and magnet link, and never overwrites a file when renaming to .added', async (t) => {
   const baseDir = await makeTempDir(t)
   const watchDir = join(baseDir, 'watched')
-  const torrent = await readFile(new URL('../../../wire/testdata/metainfo/v1.torrent', import.meta.url))
+  const torrent = await readFile(new URL('../../../lib/wire/testdata/metainfo/v1.torrent', import.meta.url))
   await mkdir(watchDir)
   await symlink('nowhere', join(watchDir, '0.torrent'))
   const files = {

@@ -6,7 +6,7 @@
 // - the target file system may need more changes (`FileNameRules`);
 // - if two files get the same path, the later one is numbered: `a (2).txt`.
 
-import type { Contents } from '../../../wire/bittorrent/contents.ts'
+import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 
 /** What a file system requires of names. */
 export type FileNameRules = {

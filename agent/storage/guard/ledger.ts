@@ -8,7 +8,7 @@
 import { appendFile, open, readFile, rm } from 'node:fs/promises'
 import { isAbsolute, join, sep } from 'node:path'
 import * as v from 'valibot'
-import type { Contents } from '../../../wire/bittorrent/contents.ts'
+import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { replaceFileAtomically } from '../fs/atomic-write.ts'
 import type { FileStatSnapshot } from '../fs/file-state.ts'
 

@@ -3,7 +3,7 @@
 
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
-import type { Contents } from '../../../wire/bittorrent/contents.ts'
+import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import {
   directoryIdOf,
   type FileState,

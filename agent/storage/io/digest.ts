@@ -2,8 +2,8 @@
 // torrents are verified by their v1 SHA-1 hashes, because not every peer supports v2.
 
 import { createHash, type Hash, hash } from 'node:crypto'
-import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
-import { LEAF_BYTES, merkleRoot, treeHeightFor, treeWidthFor } from '../../../wire/bittorrent/merkle.ts'
+import { type Contents, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
+import { LEAF_BYTES, merkleRoot, treeHeightFor, treeWidthFor } from '../../../lib/wire/bittorrent/merkle.ts'
 import type { PieceRoots } from '../../torrent/state/piece-layers.ts'
 import type { HashBatcher } from './hashing/batcher.ts'
 import type { HashKind } from './hashing/job.ts'

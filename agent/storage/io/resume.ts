@@ -7,8 +7,8 @@
 // 12             bencoded dictionary: torrent, have, partial, stats, links, skipped, unverified, extra
 
 import { crc32 } from 'node:zlib'
-import { type Bencode, decode, type Encodable, encode } from '../../../wire/bittorrent/bencode.ts'
-import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
+import { type Bencode, decode, type Encodable, encode } from '../../../lib/wire/bittorrent/bencode.ts'
+import { type Contents, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
 import { isValidBitfield } from '../../torrent/state/bitfield.ts'
 import type { FileStatSnapshot } from '../fs/file-state.ts'
 

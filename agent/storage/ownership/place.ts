@@ -3,7 +3,7 @@
 
 import { constants } from 'node:fs'
 import { join, sep } from 'node:path'
-import type { Contents } from '../../../wire/bittorrent/contents.ts'
+import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryIdOf,

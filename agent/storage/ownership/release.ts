@@ -1,6 +1,6 @@
 // What a torrent may do with a file when it gives the file up, by a move or by `remove --data`.
 
-import type { KeptFile } from '../../../wire/agent/control.ts'
+import type { KeptFile } from '../../../lib/wire/agent/control.ts'
 import type { FileState } from '../fs/file-state.ts'
 import { isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import type { TorrentUsingFile } from '../guard/registry.ts'

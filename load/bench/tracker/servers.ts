@@ -6,7 +6,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { cpus, homedir } from 'node:os'
 import { join } from 'node:path'
-import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
+import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { freeFixedPorts } from '@skep/testing/harness/ports.ts'
 import {
   type Flags,

@@ -5,9 +5,14 @@ import { spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type Command, InvalidArgumentError, integerArgumentParser, newCommand } from '@skep/cli/command.ts'
-import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
-import { FAILURE, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
+import {
+  type Command,
+  InvalidArgumentError,
+  integerArgumentParser,
+  newCommand,
+} from '@skep/runtime/command.ts'
+import { parseArgsOrExitCode, printErrorLines } from '@skep/runtime/errors.ts'
+import { FAILURE, UNAVAILABLE, USAGE } from '@skep/runtime/exit-codes.ts'
 import { buildK6, fetchK6, findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { bridgeAddress, newToken } from '../bridge/command.ts'
 import { openBridge, removeSimulatedPeers } from '../bridge/server.ts'

@@ -6,7 +6,7 @@ import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, truncateSync, 
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { openLogger } from '@skep/cli/log.ts'
+import { openLogger } from '@skep/runtime/log.ts'
 import { watchAccessFile } from './file.ts'
 import { INFO_HASH_ENTRY_TYPE, parseAccessList, readInfoHash } from './info-hash-list.ts'
 

@@ -6,8 +6,8 @@ import { type FSWatcher, watch } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
-import { SettledFile } from '@skep/cli/files/settled-file.ts'
-import type { Logger } from '@skep/cli/log.ts'
+import { SettledFile } from '@skep/runtime/files/settled-file.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import {
   type AccessListEntries,

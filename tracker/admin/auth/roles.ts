@@ -3,8 +3,8 @@
 
 import type { DescMethod } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
-import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
-import { ipNetworkKeyOf } from '@skep/cli/limits/handshake-limits.ts'
+import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
+import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 
 /** Roles in ascending order. Each includes the permissions of the previous ones. */

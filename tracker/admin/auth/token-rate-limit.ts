@@ -2,7 +2,7 @@
 // delayed, because on loopback its owner shares an address with any attacker. The limit only bounds the cost
 // of failed attempts and identifies their source; security rests on tokens having 256 bits.
 
-import { ipNetworkKeyOf } from '@skep/cli/limits/handshake-limits.ts'
+import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 
 /** Burst of invalid tokens allowed per address. During key rotation a client may try up to eight keys. */
 export const INVALID_TOKEN_BURST = 20

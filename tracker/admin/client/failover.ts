@@ -2,7 +2,7 @@
 // before the first call, so a request that may have taken effect is never repeated.
 
 import { Code, ConnectError, type Interceptor } from '@connectrpc/connect'
-import { UsageError } from '@skep/cli/command.ts'
+import { UsageError } from '@skep/runtime/command.ts'
 
 export const FALLBACK_OPTION = [
   '--fallback <host:port,...>',

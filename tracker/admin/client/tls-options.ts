@@ -4,8 +4,8 @@ import type { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { AgentOptions } from 'node:https'
 import { checkServerIdentity } from 'node:tls'
-import { UsageError } from '@skep/cli/command.ts'
-import { parsePemCertificates } from '@skep/cli/tls/certificates.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { parsePemCertificates } from '@skep/runtime/tls/certificates.ts'
 
 /** Value of `--ca` that selects the system's trusted CAs. */
 const SYSTEM_CA_KEYWORD = 'system'

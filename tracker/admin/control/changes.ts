@@ -88,7 +88,9 @@ export function createClusterStateEditor(
         return await commitEntry(settingsEntry(change))
       }),
     accessListSummary: (list: AccessOrNetworkList) => accessListSummaryOf(store, list),
-    /** Returns an access list's sorted 20-byte entries: info hashes, or networks (wire/net/network.ts). */
+    /**
+     * Returns an access list's sorted 20-byte entries: info hashes, or networks (lib/wire/net/network.ts).
+     */
     entries: (list: AccessOrNetworkList) =>
       list === DENIED_NETWORKS_LIST
         ? deniedNetworks(store)

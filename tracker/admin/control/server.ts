@@ -1,7 +1,7 @@
 // The control API server. It serves HTTP/1.1 and HTTP/2, with or without TLS, on one port and detects the
 // protocol from the first bytes. Unauthenticated connections are limited in number and lifetime
-// (cli/limits/handshake-limits.ts). Authenticated ones have their own slots, which tokens share fairly
-// (cli/limits/fair-slots.ts).
+// (lib/runtime/limits/handshake-limits.ts). Authenticated ones have their own slots, which tokens share
+// fairly (lib/runtime/limits/fair-slots.ts).
 //
 // Requests need a valid token (tracker/admin/auth/guard.ts) with a sufficient role
 // (tracker/admin/auth/roles.ts). Body size and duration are limited, and a connection with a request in
@@ -15,10 +15,10 @@ import { hostname } from 'node:os'
 import { pipeline } from 'node:stream'
 import { type ConnectRouter, createContextValues } from '@connectrpc/connect'
 import { connectNodeAdapter } from '@connectrpc/connect-node'
-import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
-import { HandshakeLimiter, KnownNetworks } from '@skep/cli/limits/handshake-limits.ts'
-import type { Certificate } from '@skep/cli/tls/certificates.ts'
-import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/cli/tls/server-tls.ts'
+import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
+import { HandshakeLimiter, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
+import type { Certificate } from '@skep/runtime/tls/certificates.ts'
+import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import type { ProbeResult } from '@skep/cli/probe-server.ts'
+import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { get } from '../../frontend/http/client.case.ts'
 import { startHealthServer } from './health.ts'
 

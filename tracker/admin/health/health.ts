@@ -1,7 +1,7 @@
 // Main-thread side of the health port. Starts the health thread and replies to its status requests.
 
 import { Worker } from 'node:worker_threads'
-import type { ProbeResult } from '@skep/cli/probe-server.ts'
+import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { ListenError } from '../../frontend/http/listen-error.ts'
 
 export type LivenessAndReadiness = { readonly live: ProbeResult; readonly ready: ProbeResult }

@@ -6,9 +6,9 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
-import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
-import type { ProbeResult } from '@skep/cli/probe-server.ts'
-import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
+import { limitUnauthenticatedConnections } from '@skep/runtime/limits/server-connections.ts'
+import type { ProbeResult } from '@skep/runtime/probe-server.ts'
+import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type {
   HealthOptions,
@@ -18,7 +18,7 @@ import type {
   StatsReply,
 } from './health.ts'
 
-// An `import` of this module would also load undici (see cli/http/without-undici.ts).
+// An `import` of this module would also load undici (see lib/runtime/http/without-undici.ts).
 const { createServer } = process.getBuiltinModule('node:http')
 
 /**

@@ -6,10 +6,10 @@
 import { hkdfSync, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ExitError } from '@skep/cli/command.ts'
-import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
-import { SettledFile } from '@skep/cli/files/settled-file.ts'
-import { WatchedFile } from '@skep/cli/files/watched-file.ts'
+import { ExitError } from '@skep/runtime/command.ts'
+import { TEMPORARY, USAGE } from '@skep/runtime/exit-codes.ts'
+import { SettledFile } from '@skep/runtime/files/settled-file.ts'
+import { WatchedFile } from '@skep/runtime/files/watched-file.ts'
 import {
   listingToken as listingTokenOf,
   MAX_NETWORK_KEY_LENGTH,

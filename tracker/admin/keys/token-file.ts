@@ -1,8 +1,8 @@
 // Reads a bearer token from a file or an environment variable. Errors name the source and never include the
 // token.
 
-import { UsageError } from '@skep/cli/command.ts'
-import { SettledFile } from '@skep/cli/files/settled-file.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { SettledFile } from '@skep/runtime/files/settled-file.ts'
 
 /** Environment variable with a token to use instead of the one derived from the network key. */
 const TOKEN_ENV_VARIABLE = 'SKEP_TOKEN'

@@ -1,7 +1,7 @@
 // Messages between the main thread and the listing thread.
 
 import type { MessagePort } from 'node:worker_threads'
-import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
+import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 
 type HeaderFields = readonly (readonly [string, string])[]

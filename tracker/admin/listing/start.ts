@@ -4,7 +4,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import { FairSlots, type SlotOwner } from '@skep/cli/limits/fair-slots.ts'
+import { FairSlots, type SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import {
   type CallResponse,
   connectErrorResponse,

@@ -5,7 +5,7 @@
 import { randomBytes } from 'node:crypto'
 import { parentPort, workerData } from 'node:worker_threads'
 import { createContextKey, createContextValues } from '@connectrpc/connect'
-import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
+import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { RpcDispatcher } from '../../frontend/rpc/service.ts'
 import { ShardChannels } from '../../shard/transport/channels.ts'

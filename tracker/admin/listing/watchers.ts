@@ -4,7 +4,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
-import { FairSlots, type SlotOwner } from '@skep/cli/limits/fair-slots.ts'
+import { FairSlots, type SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import type {
   ListedSwarmSchema,

@@ -1,5 +1,5 @@
-// Verifies requests that agents sign with a client key (wire/crypto/signing.ts). The key must exist and be
-// unexpired, the MAC must match, the timestamp must be within the window, and the nonce must be new. Each
+// Verifies requests that agents sign with a client key (lib/wire/crypto/signing.ts). The key must exist and
+// be unexpired, the MAC must match, the timestamp must be within the window, and the nonce must be new. Each
 // replica remembers nonces for as long as they could be replayed. Requests are rejected while the nonce cache
 // is full. Each key may use only a share of the cache, so it cannot lock out the others.
 

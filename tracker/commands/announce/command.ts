@@ -4,8 +4,8 @@
 
 import { randomBytes, randomInt } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
-import { InvalidArgumentError, newCommand, UsageError } from '@skep/cli/command.ts'
-import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
+import { InvalidArgumentError, newCommand, UsageError } from '@skep/runtime/command.ts'
+import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { formatCount, formatRounded } from '@skep/wire/format.ts'
 import {
   type Announce,

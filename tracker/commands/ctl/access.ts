@@ -2,9 +2,9 @@
 // and denied networks. If any entry is invalid, nothing is changed.
 
 import { readFileSync } from 'node:fs'
-import { UsageError } from '@skep/cli/command.ts'
-import { describeFileError } from '@skep/cli/errors.ts'
-import { parseArgument, parseChoice, WHOLE_NUMBER } from '@skep/cli/options/arguments.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { describeFileError } from '@skep/runtime/errors.ts'
+import { parseArgument, parseChoice, WHOLE_NUMBER } from '@skep/runtime/options/arguments.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { formatNetwork } from '@skep/wire/net/network.ts'
 import {

@@ -3,8 +3,8 @@
 // a host name's second address, so failover needs a separate URL for each replica. Without host arguments,
 // the replica's `--public-url` or else the members' internal addresses are used.
 
-import { ExitError, UsageError } from '@skep/cli/command.ts'
-import { parseChoice } from '@skep/cli/options/arguments.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
+import { parseChoice } from '@skep/runtime/options/arguments.ts'
 import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
 import { formatTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
 import {

@@ -6,7 +6,7 @@ import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { openCertificate } from '@skep/cli/tls/certificates.ts'
+import { openCertificate } from '@skep/runtime/tls/certificates.ts'
 import { startControlServer } from '../../admin/control/server.ts'
 import { ctlCommand } from './main.ts'
 

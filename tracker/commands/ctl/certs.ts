@@ -5,12 +5,12 @@
 import { chmodSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
-import { UsageError } from '@skep/cli/command.ts'
+import { UsageError } from '@skep/runtime/command.ts'
 import {
   CertificateAuthority,
   createCertificateAuthority,
   type KeyPair,
-} from '@skep/cli/tls/certificate-authority.ts'
+} from '@skep/runtime/tls/certificate-authority.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 const CA_VALIDITY_DAYS = 3650

@@ -2,8 +2,8 @@
 // how a connection failure is explained. Errors name the token's source, never the token itself.
 
 import { Code, type ConnectError } from '@connectrpc/connect'
-import { ExitError } from '@skep/cli/command.ts'
-import { FAILURE, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { ExitError } from '@skep/runtime/command.ts'
+import { FAILURE, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
 import { networkErrorCode } from '../../admin/client/failover.ts'
 import { explainTlsError } from '../../admin/client/tls-options.ts'
 import {

@@ -3,7 +3,7 @@
 // amounts.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { formatSize } from '@skep/wire/format.ts'
 import type { PasskeyTransfer } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { CtlContext } from './subcommand.ts'

@@ -1,9 +1,9 @@
 // Output formatting for `skep ctl`: text tables and JSON.
 
 import { type DescMessage, type MessageShape, toJson } from '@bufbuild/protobuf'
-import { formatMilliseconds } from '@skep/cli/options/values.ts'
-import type { Invocation } from '@skep/cli/subcommand.ts'
-import { formatColumns } from '@skep/cli/terminal/table.ts'
+import { formatMilliseconds } from '@skep/runtime/options/values.ts'
+import type { Invocation } from '@skep/runtime/subcommand.ts'
+import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { formatCount, formatNumber, formatRounded, formatSize } from '@skep/wire/format.ts'
 import {
   AllowPrivateIps,

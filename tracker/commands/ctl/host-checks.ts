@@ -5,7 +5,7 @@
 import { open, rm } from 'node:fs/promises'
 import { totalmem } from 'node:os'
 import { join } from 'node:path'
-import { formatBytes } from '@skep/cli/options/values.ts'
+import { formatBytes } from '@skep/runtime/options/values.ts'
 import {
   type DoctorFinding,
   failureFinding,

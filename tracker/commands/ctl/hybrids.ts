@@ -1,9 +1,9 @@
 // Implements `skep ctl hybrids`, which registers the two info-hashes of hybrid torrents (BEP 52) as pairs, so
 // that passkey accounting counts their bytes once.
 
-import { ExitError } from '@skep/cli/command.ts'
-import { parseChoice } from '@skep/cli/options/arguments.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { ExitError } from '@skep/runtime/command.ts'
+import { parseChoice } from '@skep/runtime/options/arguments.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'

@@ -1,10 +1,10 @@
 // Implements `skep ctl keys`, which manages the client keys that agents use to sign requests to a private
 // tracker. A key is shown only once; a lost key must be replaced.
 
-import { UsageError } from '@skep/cli/command.ts'
-import { parseChoice } from '@skep/cli/options/arguments.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import { formatColumns } from '@skep/cli/terminal/table.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { parseChoice } from '@skep/runtime/options/arguments.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
+import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
   EXPIRES_OPTION,

@@ -1,7 +1,7 @@
 // Parses and formats the lifetimes of passkeys, client keys and tokens.
 
-import { durationBetween, parseArgument } from '@skep/cli/options/arguments.ts'
-import { formatRoughDuration } from '@skep/cli/options/values.ts'
+import { durationBetween, parseArgument } from '@skep/runtime/options/arguments.ts'
+import { formatRoughDuration } from '@skep/runtime/options/values.ts'
 
 export const EXPIRES_OPTION = ['--expires <duration>', 'For add: lifetime, such as 30d or 12h.'] as const
 

@@ -2,8 +2,8 @@
 // is a table, or JSON with `--json`. By default the token is derived from the network key in the data
 // directory.
 
-import { type Command, newCommand } from '@skep/cli/command.ts'
-import { PROCESS_IO, runSubcommands } from '@skep/cli/subcommand.ts'
+import { type Command, newCommand } from '@skep/runtime/command.ts'
+import { PROCESS_IO, runSubcommands } from '@skep/runtime/subcommand.ts'
 import { FALLBACK_OPTION } from '../../admin/client/failover.ts'
 import { CA_OPTION } from '../../admin/client/tls-options.ts'
 import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'

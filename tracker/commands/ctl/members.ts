@@ -1,10 +1,10 @@
 // The `skep ctl` subcommands for membership, leadership transfer, the event log and fault injection. The
 // leader validates the changes (see admin/client/leader.ts for forwarding).
 
-import { UsageError } from '@skep/cli/command.ts'
-import { FAILURE } from '@skep/cli/exit-codes.ts'
-import { durationBetween, parseArgument, parseChoice } from '@skep/cli/options/arguments.ts'
-import { quoteShellWords } from '@skep/cli/terminal/shell-quote.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { FAILURE } from '@skep/runtime/exit-codes.ts'
+import { durationBetween, parseArgument, parseChoice } from '@skep/runtime/options/arguments.ts'
+import { quoteShellWords } from '@skep/runtime/terminal/shell-quote.ts'
 import {
   Cut,
   type EventsResponse,

@@ -2,10 +2,10 @@
 // clients. It lists them with their usage, and adds, shows, revokes and rotates them. The cluster generates
 // the passkeys, unless they are imported (commands/ctl/passkey-import.ts).
 
-import { ExitError, UsageError } from '@skep/cli/command.ts'
-import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/cli/options/arguments.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import { formatColumns } from '@skep/cli/terminal/table.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
+import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/runtime/options/arguments.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
+import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'

@@ -4,9 +4,9 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { ExitError } from '@skep/cli/command.ts'
-import { FAILURE, IO, OK } from '@skep/cli/exit-codes.ts'
 import { loadCore } from '@skep/raft'
+import { ExitError } from '@skep/runtime/command.ts'
+import { FAILURE, IO, OK } from '@skep/runtime/exit-codes.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { recoverAsSoleMember } from '../../replica/membership/recover.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'

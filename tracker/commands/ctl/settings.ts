@@ -1,10 +1,10 @@
 // Implements `skep ctl settings`, which shows and changes the replicated cluster settings.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import { UsageError } from '@skep/cli/command.ts'
-import { parseChoice } from '@skep/cli/options/arguments.ts'
-import { countOption } from '@skep/cli/options/values.ts'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { parseChoice } from '@skep/runtime/options/arguments.ts'
+import { countOption } from '@skep/runtime/options/values.ts'
+import { formatSuggestion } from '@skep/runtime/suggest.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import {
   type ChangeSettingsRequestSchema,

@@ -1,9 +1,9 @@
 // Implements `skep ctl shards`, which lists, adds, removes and rebalances shards. Any replica serves it.
 
 import { setTimeout as wait } from 'node:timers/promises'
-import { ExitError, UsageError } from '@skep/cli/command.ts'
-import { parseChoice } from '@skep/cli/options/arguments.ts'
-import { formatColumns } from '@skep/cli/terminal/table.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
+import { parseChoice } from '@skep/runtime/options/arguments.ts'
+import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { formatCount, formatRounded } from '@skep/wire/format.ts'
 import * as proto from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'

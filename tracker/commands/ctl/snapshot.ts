@@ -2,9 +2,9 @@
 // restore.ts.
 
 import { existsSync, statSync } from 'node:fs'
-import { ExitError, UsageError } from '@skep/cli/command.ts'
-import { IO } from '@skep/cli/exit-codes.ts'
-import { parseChoice } from '@skep/cli/options/arguments.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
+import { IO } from '@skep/runtime/exit-codes.ts'
+import { parseChoice } from '@skep/runtime/options/arguments.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { SnapshotResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { backupChunksOf } from '../../admin/client/client.ts'

@@ -1,9 +1,9 @@
 // Implements `skep ctl drain`, `stop` and `start`. `stop` does not wait for the process to exit.
 
 import { setTimeout as wait } from 'node:timers/promises'
-import { UsageError } from '@skep/cli/command.ts'
-import { FAILURE, TEMPORARY } from '@skep/cli/exit-codes.ts'
-import { durationBetween, parseArgument } from '@skep/cli/options/arguments.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { FAILURE, TEMPORARY } from '@skep/runtime/exit-codes.ts'
+import { durationBetween, parseArgument } from '@skep/runtime/options/arguments.ts'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 

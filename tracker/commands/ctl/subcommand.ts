@@ -2,10 +2,10 @@
 // errors become messages with a cause and a fix. The files in the parent folder define the subcommands.
 
 import { Code, ConnectError } from '@connectrpc/connect'
-import { type Command, ExitError, UsageError } from '@skep/cli/command.ts'
-import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { formatEndpoint } from '@skep/cli/options/values.ts'
-import { createInvocation, type Invocation, PROCESS_IO, type Subcommand } from '@skep/cli/subcommand.ts'
+import { type Command, ExitError, UsageError } from '@skep/runtime/command.ts'
+import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { formatEndpoint } from '@skep/runtime/options/values.ts'
+import { createInvocation, type Invocation, PROCESS_IO, type Subcommand } from '@skep/runtime/subcommand.ts'
 import { type ClusterClient, clusterClient } from '../../admin/client/client.ts'
 import { parseFallbackUrls } from '../../admin/client/failover.ts'
 import { httpsOptionsForCa } from '../../admin/client/tls-options.ts'

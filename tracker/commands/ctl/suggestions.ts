@@ -1,7 +1,7 @@
 // Adds "did you mean" suggestions to errors about unknown names.
 
 import { Code, ConnectError } from '@connectrpc/connect'
-import { formatSuggestion } from '@skep/cli/suggest.ts'
+import { formatSuggestion } from '@skep/runtime/suggest.ts'
 
 /** Returns a rejection handler that rethrows its error, with the closest existing name if it is NotFound. */
 export const suggestClosestName =

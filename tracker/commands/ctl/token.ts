@@ -2,10 +2,10 @@
 // contacting a replica. Named tokens have a role, are issued and revoked by the cluster, and are shown only
 // once.
 
-import { UsageError } from '@skep/cli/command.ts'
-import { parseChoice } from '@skep/cli/options/arguments.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import { formatColumns } from '@skep/cli/terminal/table.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { parseChoice } from '@skep/runtime/options/arguments.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
+import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ROLES_ASCENDING, type Role } from '../../admin/auth/roles.ts'
 import { PROTO_ROLE_BY_NAME } from '../../admin/control/credential-handlers.ts'

@@ -2,8 +2,8 @@
 
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { ExitError } from '@skep/cli/command.ts'
-import { describeFileError } from '@skep/cli/errors.ts'
+import { ExitError } from '@skep/runtime/command.ts'
+import { describeFileError } from '@skep/runtime/errors.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { type Metainfo, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import type { ClusterClient } from '../../admin/client/client.ts'

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { newCommand } from '@skep/cli/command.ts'
+import { newCommand } from '@skep/runtime/command.ts'
 import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
 import {
   announcePath,

@@ -2,8 +2,8 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { addressesForHost } from '@skep/cli/addresses.ts'
-import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { addressesForHost } from '@skep/runtime/addresses.ts'
+import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { TrackerConfig } from '../../config/types.ts'

@@ -2,8 +2,8 @@
 // replica. Rejects single-replica options and port collisions.
 
 import { join } from 'node:path'
-import { UsageError } from '@skep/cli/command.ts'
-import { formatOptionValue } from '@skep/cli/options/manual.ts'
+import { UsageError } from '@skep/runtime/command.ts'
+import { formatOptionValue } from '@skep/runtime/options/manual.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { OPTION_TABLE, type ResolvedTrackerConfig } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'

@@ -1,11 +1,11 @@
 // Entry points of `skep tracker` and `skep start`. They read the configuration, run a replica until a signal
 // or stop request, and turn every failure into a log message and an exit code.
 
-import { ExitError, newCommand } from '@skep/cli/command.ts'
-import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { type Logger, openLogger } from '@skep/cli/log.ts'
-import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
-import { catchSignals, ForcedExitError, type Signals } from '@skep/cli/signals.ts'
+import { ExitError, newCommand } from '@skep/runtime/command.ts'
+import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { type Logger, openLogger } from '@skep/runtime/log.ts'
+import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
+import { catchSignals, ForcedExitError, type Signals } from '@skep/runtime/signals.ts'
 import { networkKeyPath } from '../../admin/keys/network-key.ts'
 import { OverridableConfig, readOverrides } from '../../config/overrides.ts'
 import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'

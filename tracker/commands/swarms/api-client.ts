@@ -4,8 +4,8 @@
 
 import { type Client, Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
-import { FAILURE, TEMPORARY } from '@skep/cli/exit-codes.ts'
-import type { Invocation } from '@skep/cli/subcommand.ts'
+import { FAILURE, TEMPORARY } from '@skep/runtime/exit-codes.ts'
+import type { Invocation } from '@skep/runtime/subcommand.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { bearerInterceptor } from '../../admin/client/client.ts'
 import { networkErrorCode } from '../../admin/client/failover.ts'

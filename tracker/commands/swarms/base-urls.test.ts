@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { UsageError } from '@skep/cli/command.ts'
+import { UsageError } from '@skep/runtime/command.ts'
 import { parseEndpoints } from './base-urls.ts'
 
 test('accepts host names, IPv4 and IPv6 addresses with or without ports, and HTTPS URLs', () => {

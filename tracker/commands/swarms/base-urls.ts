@@ -1,6 +1,6 @@
 // Parses the `--http` option into base URLs of the tracker's gRPC/Connect API.
 
-import { UsageError } from '@skep/cli/command.ts'
+import { UsageError } from '@skep/runtime/command.ts'
 
 /** Maximum number of replica addresses. */
 const MAX_ENDPOINTS = 16

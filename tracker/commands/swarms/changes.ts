@@ -2,7 +2,7 @@
 // reader.
 
 import { once } from 'node:events'
-import { printErrorLines } from '@skep/cli/errors.ts'
+import { printErrorLines } from '@skep/runtime/errors.ts'
 import type { WatchSwarmsResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { peerJson, swarmJson } from './json.ts'
 import type { SwarmWatchEvent } from './watch.ts'

@@ -1,7 +1,7 @@
 // Connection options shared by the commands that call the tracker's gRPC/Connect API: its address and the
 // bearer token. Errors name the token's source, never the token itself.
 
-import type { Command } from '@skep/cli/command.ts'
+import type { Command } from '@skep/runtime/command.ts'
 import { CA_OPTION, httpsOptionsForCa } from '../../admin/client/tls-options.ts'
 import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'
 import { localControlUrlOf, otherReplicaUrls } from '../../config/known-replicas.ts'

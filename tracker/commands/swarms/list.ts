@@ -1,8 +1,8 @@
 // Implements `skep swarms list`. Prints swarms page by page, holding only one page in memory. In watch mode
 // it shows a live table on a terminal and prints JSON lines otherwise.
 
-import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
-import { outputWidth } from '@skep/cli/terminal/table.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/runtime/terminal/screen.ts'
+import { outputWidth } from '@skep/runtime/terminal/table.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { ListSwarmsRequest_Order as ByOrder } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import type { SwarmsContext } from './api-client.ts'

@@ -2,10 +2,10 @@
 // read-only token. Output is a table, or JSON with `--json`.
 
 import { Code } from '@connectrpc/connect'
-import { type Command, ExitError, integerArgumentParser, newCommand } from '@skep/cli/command.ts'
-import { parseChoice } from '@skep/cli/options/arguments.ts'
-import { catchSignals } from '@skep/cli/signals.ts'
-import { createInvocation, runSubcommands, type Subcommand } from '@skep/cli/subcommand.ts'
+import { type Command, ExitError, integerArgumentParser, newCommand } from '@skep/runtime/command.ts'
+import { parseChoice } from '@skep/runtime/options/arguments.ts'
+import { catchSignals } from '@skep/runtime/signals.ts'
+import { createInvocation, runSubcommands, type Subcommand } from '@skep/runtime/subcommand.ts'
 import { deriveListingToken } from '../../admin/keys/network-key.ts'
 import { CallError } from '../ctl/connection.ts'
 import { FailoverClient, type SwarmsContext } from './api-client.ts'

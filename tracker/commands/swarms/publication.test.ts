@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { createValidator } from '@bufbuild/protovalidate'
-import { truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { truncateToColumns } from '@skep/runtime/terminal/screen.ts'
 import {
   ListedSwarmSchema,
   PublishRequestSchema,

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'

@@ -1,8 +1,8 @@
 // Formats swarms and peers as aligned text, truncated to the terminal width and with names sanitized.
 
-import { formatEndpoint, formatRoughDuration } from '@skep/cli/options/values.ts'
-import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import { fixedWidthTable } from '@skep/cli/terminal/table.ts'
+import { formatEndpoint, formatRoughDuration } from '@skep/runtime/options/values.ts'
+import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
+import { fixedWidthTable } from '@skep/runtime/terminal/table.ts'
 import { formatCount, formatNumber, formatSize } from '@skep/wire/format.ts'
 import type { ListedSwarm, SwarmPeers } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { formatTorrentMetadata } from './publication.ts'

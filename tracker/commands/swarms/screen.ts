@@ -1,7 +1,7 @@
 // Live terminal view of watched swarms.
 
-import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
-import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { LiveScreen } from '@skep/runtime/terminal/live-screen.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/runtime/terminal/screen.ts'
 import type { SwarmsContext } from './api-client.ts'
 import { printChanges } from './changes.ts'
 import { WatchedSwarms } from './swarm-state.ts'

@@ -1,8 +1,8 @@
 // Implements `skep swarms show`, which prints one swarm with its peers, once or live. An ambiguous info hash
 // prefix is an error.
 
-import { ExitError, UsageError } from '@skep/cli/command.ts'
-import { truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
+import { truncateToColumns } from '@skep/runtime/terminal/screen.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import type { FailoverClient, SwarmsContext } from './api-client.ts'
 import { peerJson, swarmJson } from './json.ts'

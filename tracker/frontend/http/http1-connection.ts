@@ -4,7 +4,7 @@
 // while the connection waits for its next time slice.
 
 import type { Socket } from 'node:net'
-import { TLS_HANDSHAKE_BYTE } from '@skep/cli/tls/server-tls.ts'
+import { TLS_HANDSHAKE_BYTE } from '@skep/runtime/tls/server-tls.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
 import { httpResponse } from './announce/responses.ts'

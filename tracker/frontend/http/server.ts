@@ -2,8 +2,8 @@
 // enforces timeouts and shuts down gracefully. The announce logic is in announce/tracker.ts.
 
 import type { Socket } from 'node:net'
-import type { Certificate } from '@skep/cli/tls/certificates.ts'
-import { TlsAcceptor } from '@skep/cli/tls/server-tls.ts'
+import type { Certificate } from '@skep/runtime/tls/certificates.ts'
+import { TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { DeniedNetworks } from '../../swarm/table/networks.ts'

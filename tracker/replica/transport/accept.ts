@@ -4,7 +4,7 @@
 // member's new connection closes its old one, whose frames would be stale.
 
 import type { Server, Socket } from 'node:net'
-import { ipNetworkKeyOf, KnownNetworks } from '@skep/cli/limits/handshake-limits.ts'
+import { ipNetworkKeyOf, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
 import { FramedConnection, newTrafficCounters, type TrafficCounters } from './connection.ts'
 import { HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import type { FrameWriter } from './frame-writer.ts'

@@ -3,7 +3,7 @@
 
 import type { Server, Socket } from 'node:net'
 import { createServer, type TLSSocket } from 'node:tls'
-import { HandshakeLimiter } from '@skep/cli/limits/handshake-limits.ts'
+import { HandshakeLimiter } from '@skep/runtime/limits/handshake-limits.ts'
 import type { DialFailure } from './dial.ts'
 import { errorCodeOf, HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import {

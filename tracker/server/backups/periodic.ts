@@ -7,8 +7,8 @@
 
 import { readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Logger } from '@skep/cli/log.ts'
-import { formatMilliseconds } from '@skep/cli/options/values.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import { formatMilliseconds } from '@skep/runtime/options/values.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { writeBackup } from '../../replica/snapshot/backup-file.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'

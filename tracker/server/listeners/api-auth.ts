@@ -2,7 +2,7 @@
 // (change published torrents). Invalid tokens are rate-limited per address (see
 // admin/auth/token-rate-limit.ts).
 
-import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
+import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { isRoleAtLeast, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { InvalidTokenLimiter } from '../../admin/auth/token-rate-limit.ts'

@@ -3,8 +3,8 @@
 
 import { setTimeout as wait } from 'node:timers/promises'
 import { create } from '@bufbuild/protobuf'
-import type { Logger } from '@skep/cli/log.ts'
-import type { ProbeResult } from '@skep/cli/probe-server.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { CertificateSchema, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import type { AuditRecord } from '../../admin/control/audit.ts'

@@ -5,9 +5,9 @@
 
 import { Agent, type IncomingMessage, request as requestPlain } from 'node:http'
 import { request as requestSecure } from 'node:https'
-import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
-import type { WatchedCertificate } from '@skep/cli/tls/certificates.ts'
-import { createPinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
+import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
+import type { WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
+import { createPinnedAgent } from '@skep/runtime/tls/pinned-agent.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { type Caller, slotOwnerOf } from '../../admin/auth/roles.ts'

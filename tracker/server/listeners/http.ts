@@ -3,8 +3,8 @@
 // together. A failure of the listing thread does not stop the replica.
 
 import type { MessagePort } from 'node:worker_threads'
-import type { Logger } from '@skep/cli/log.ts'
-import { formatEndpoint } from '@skep/cli/options/values.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import { startListing } from '../../admin/listing/start.ts'
 import { type HttpOptions, startHttp } from '../../frontend/http/server.ts'
 import type { NamedPeers } from '../../frontend/rpc/peer-names.ts'

@@ -4,8 +4,8 @@
 
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
-import type { Logger } from '@skep/cli/log.ts'
+import { limitUnauthenticatedConnections } from '@skep/runtime/limits/server-connections.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import { ListenError } from '../../frontend/http/listen-error.ts'
 import { listenHostsOf } from '../components.ts'
 import type { ControlListener } from './control-listener.ts'

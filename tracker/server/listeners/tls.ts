@@ -1,7 +1,7 @@
 // Loads and watches the TLS certificate shared by the HTTP port and the control API.
 
-import type { Logger } from '@skep/cli/log.ts'
-import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import { openCertificate, type WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 
 /** The TLS mode, certificate and HSTS setting that the HTTP port and the control API use. */

@@ -2,8 +2,8 @@
 // They start before the replica is a member and keep running in standby. The Raft log, the swarm table and
 // the front ends are started separately.
 
-import type { Logger } from '@skep/cli/log.ts'
-import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import { ControlListener } from '../listeners/control-listener.ts'
 import { openHealthListener } from '../listeners/health.ts'

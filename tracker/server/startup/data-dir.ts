@@ -1,7 +1,7 @@
 // Prepares the data directory at startup: restricts its permissions, loads the network key and collects
 // warnings about weak keys. The checks are in keys/data-dir.ts and keys/network-key.ts.
 
-import type { Logger } from '@skep/cli/log.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import { keyWarnings } from '../../admin/keys/key-warnings.ts'
 import { readOrGenerateNetworkKey, WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
 import { prepareDataDir } from '../../config/data-dir.ts'

@@ -2,8 +2,8 @@
 // name. Any listed replica with the same network key introduces this one to the other members. A file with
 // any error is rejected as a whole, and the previous contents stay active.
 
-import { SettledFile } from '@skep/cli/files/settled-file.ts'
-import { WatchedFile } from '@skep/cli/files/watched-file.ts'
+import { SettledFile } from '@skep/runtime/files/settled-file.ts'
+import { WatchedFile } from '@skep/runtime/files/watched-file.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import { ReplicaFailed } from '../../replica-thread/handle.ts'
 

@@ -2,8 +2,8 @@
 
 import { rename, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Logger } from '@skep/cli/log.ts'
-import { formatEndpoint } from '@skep/cli/options/values.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import {
   KNOWN_REPLICAS_FILE_NAME,
   type KnownReplica,

@@ -3,9 +3,9 @@
 // addresses, info_hashes or user agents.
 
 import { monitorEventLoopDelay } from 'node:perf_hooks'
-import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
-import { PROCESS_METRICS } from '@skep/cli/process-metrics.ts'
-import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
+import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
+import { PROCESS_METRICS } from '@skep/runtime/process-metrics.ts'
+import { Counter, Gauge, Registry } from '@skep/runtime/prometheus.ts'
 import { CONTROL_COUNTER_HELP } from '../../admin/control/server.ts'
 import { HTTP_COUNTER_HELP } from '../../frontend/http/request/counters.ts'
 import { UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'

@@ -1,6 +1,6 @@
 // Formats and logs warnings about rejected replica-to-replica connections, with suggested fixes.
 
-import type { Logger } from '@skep/cli/log.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import { OLD_RELEASE_ERROR } from '../../replica/transport/frames/frame.ts'
 import type { RejectedConnectionRecord } from '../../replica/transport/frames/types.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'

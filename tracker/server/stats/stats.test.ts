@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { mergeLayers, type Source } from '@skep/cli/options/layers.ts'
+import { mergeLayers, type Source } from '@skep/runtime/options/layers.ts'
 import { OPTION_TABLE } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { SOCKET_BUFFER_BYTES } from '../../frontend/udp/start.ts'

@@ -4,7 +4,7 @@
 
 import { statfs } from 'node:fs/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import type { Logger } from '@skep/cli/log.ts'
+import type { Logger } from '@skep/runtime/log.ts'
 import {
   type MemberSchema,
   Role,

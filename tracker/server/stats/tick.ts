@@ -3,8 +3,8 @@
 // rotates the connection ID key and raises the cluster version.
 
 import { randomBytes } from 'node:crypto'
-import type { Logger } from '@skep/cli/log.ts'
-import type { ProbeResult } from '@skep/cli/probe-server.ts'
+import type { Logger } from '@skep/runtime/log.ts'
+import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-peers.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'

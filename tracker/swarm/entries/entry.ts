@@ -261,7 +261,9 @@ export function accessListChangeEntry(
   return bytes
 }
 
-/** Like `accessListChangeEntry`, for the denied networks. Each network has 20 bytes (wire/net/network.ts). */
+/**
+ * Like `accessListChangeEntry`, for the denied networks. Each network has 20 bytes (lib/wire/net/network.ts).
+ */
 export function deniedNetworksChangeEntry(
   operation: AccessOperation,
   revision: number,

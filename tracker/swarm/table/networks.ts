@@ -1,6 +1,6 @@
 // The replicated list of denied networks, whose datagrams and connections are dropped. It is a sorted array
-// of five-word rows (wire/net/network.ts) with a fixed capacity, guarded by a seqlock. Each front end builds
-// its own merged ranges from it, for a fast lookup per datagram.
+// of five-word rows (lib/wire/net/network.ts) with a fixed capacity, guarded by a seqlock. Each front end
+// builds its own merged ranges from it, for a fast lookup per datagram.
 
 import type { AccessList, AccessOperation } from './access.ts'
 import { CTRL_DENIED_NETWORKS_OFFSET, DENIED_NETWORK_WORDS, MAX_DENIED_NETWORKS } from './layout.ts'

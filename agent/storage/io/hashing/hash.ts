@@ -1,4 +1,4 @@
-// The hash function that the metainfo and Merkle code in wire/ takes as a parameter.
+// The hash function that the metainfo and Merkle code in lib/wire/ takes as a parameter.
 
 import { createHash } from 'node:crypto'
 import type { Hash } from '@skep/wire/bittorrent/contents.ts'

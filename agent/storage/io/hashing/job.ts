@@ -3,7 +3,7 @@
 
 import { createHash, type Hash, hash as sumOf } from 'node:crypto'
 import { readSync } from 'node:fs'
-import { merkleRoot, NODE_BYTES, treeWidthFor } from '../../../../wire/bittorrent/merkle.ts'
+import { merkleRoot, NODE_BYTES, treeWidthFor } from '../../../../lib/wire/bittorrent/merkle.ts'
 import { hashLeaves, hashMany, optimalLaneCount } from './multi-buffer.ts'
 
 export type HashJob = {

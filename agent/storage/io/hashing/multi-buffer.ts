@@ -7,7 +7,7 @@
 
 import { createHash, hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import { LEAF_BYTES, leavesOf, NODE_BYTES } from '../../../../wire/bittorrent/merkle.ts'
+import { LEAF_BYTES, leavesOf, NODE_BYTES } from '../../../../lib/wire/bittorrent/merkle.ts'
 import { type FfiLibrary, loadFfiLibrary } from '../../fs/native.ts'
 
 /** Maximum number of inputs that are hashed in parallel. */

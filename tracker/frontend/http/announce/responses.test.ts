@@ -1,4 +1,4 @@
-// Compares the hand-built tracker responses byte for byte with the codec in wire/.
+// Compares the hand-built tracker responses byte for byte with the codec in lib/wire/.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -28,7 +28,7 @@ const peer6 = fc.record({ address: fc.ipV6().map((text) => formatIPv6(parseIPv6(
 const counts = fc.record({ seeders: fc.nat(), leechers: fc.nat(), completed: fc.nat() })
 const peerId = fc.option(fc.uint8Array({ minLength: 20, maxLength: 20 }))
 
-test('compact and dictionary announce responses match the encoder in wire/', () => {
+test('compact and dictionary announce responses match the encoder in lib/wire/', () => {
   fc.assert(
     fc.property(
       counts,
@@ -85,7 +85,7 @@ test('compact and dictionary announce responses match the encoder in wire/', () 
   )
 })
 
-test('failure responses match the encoder in wire/', () => {
+test('failure responses match the encoder in lib/wire/', () => {
   assert.equal(
     bencodedFailureResponse('unregistered torrent', 1800, 60),
     latin1(
@@ -103,7 +103,7 @@ test('failure responses match the encoder in wire/', () => {
   )
 })
 
-test('scrape responses are sorted by info_hash and match the encoder in wire/', () => {
+test('scrape responses are sorted by info_hash and match the encoder in lib/wire/', () => {
   fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.uint8Array({ minLength: 20, maxLength: 20 }), counts), { maxLength: 20 }),

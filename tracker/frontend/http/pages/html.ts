@@ -2,7 +2,7 @@
 // The pages have no scripts and never contain info_hashes.
 
 import { createHash } from 'node:crypto'
-import type { ProbeResult } from '@skep/cli/probe-server.ts'
+import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 
 /** The JSON value of /stats: named values, some of them in groups. */
 export type Stats = { readonly [name: string]: unknown }

@@ -1,7 +1,7 @@
 // Routes the non-tracker pages: the start page, statistics, metrics, probes and the web UI. Their data comes
 // from `PageDataSources`.
 
-import type { ProbeResult } from '@skep/cli/probe-server.ts'
+import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import { headerValue, type RequestHead } from '../request/messages.ts'
 import { announceUrls, CONTENT_SECURITY_POLICY, type Stats, startPage, statsPage } from './html.ts'

@@ -1,0 +1,813 @@
+// The agent's control protocol: one JSON text per WebSocket message. Every command gets a reply. A subscriber
+// gets a snapshot followed by numbered patches. This module also runs in browsers. Connection setup is in
+// control-socket.ts.
+//
+// Clients must ignore unknown fields from a newer agent. The agent rejects unknown fields in a command, so
+// that no part of a request is silently dropped. Errors name the invalid field.
+
+import * as v from 'valibot'
+import {
+  authorizationSchema,
+  categoryNameSchema,
+  type GoalOverrides,
+  goalOverridesSchema,
+  infoHashListSchema,
+  infoHashSchema,
+  labelListSchema,
+  MAX_FILES_PER_COMMAND,
+  nonNegativeIntegerSchema,
+  passkeySchema,
+  peerEndpointSchema,
+  portSchema,
+  pushSubscriptionSchema,
+  rateLimitSchema,
+  settingsFields,
+  sha256Schema,
+  textSchema,
+  torrentSourceSchema,
+  torrentVersionSchema,
+  trackerUrlSchema,
+} from './control-fields.ts'
+import {
+  clusterPeersSchema,
+  type DatasetList,
+  datasetNameSchema,
+  datasetPayloadFields,
+  datasetSpecFields,
+} from './datasets.ts'
+import { type ImportResult, importedTorrentSchema } from './import.ts'
+import type { Reachability } from './reachability.ts'
+
+/**
+ * `queued`: the torrent waits for a slot. `stalled`: a download runs but receives no data, so it holds no
+ * slot. Both occur only if `Settings.queue` sets a limit. `checking` includes moving files.
+ */
+export type TorrentState =
+  | ('metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed')
+  | ('queued' | 'stalled')
+/** `skip` means that the file is not downloaded. */
+export type FilePriority = 'skip' | 'low' | 'normal' | 'high'
+/** `pin`: always connected and unchoked. `boost`: unchoked before others. `ban`: never connected. */
+export type PeerPriority = 'ban' | 'normal' | 'boost' | 'pin'
+
+const commonFields = {
+  id: v.pipe(v.number(), v.safeInteger(), v.minValue(0)),
+  key: v.optional(v.pipe(v.string(), v.minLength(8), v.maxLength(64))),
+}
+
+/** The parts of a torrent's details. They are requested individually because some are large. */
+const detailsPartSchema = v.picklist(['files', 'peers', 'pieces', 'trackers', 'log', 'info'])
+export type DetailsPart = v.InferOutput<typeof detailsPartSchema>
+const detailsPartsSchema = v.pipe(v.array(detailsPartSchema), v.minLength(1), v.maxLength(6))
+
+/** Data saver mode: updates every five seconds, and no piece map unless it is requested. */
+const dataSaverSchema = v.optional(v.boolean(), false)
+
+/** Include the tracker URLs, web seeds and comments that can contain a passkey. */
+const includePasskeysSchema = v.optional(v.boolean(), false)
+
+/** Lets the agent overwrite existing files that differ from the torrent, instead of using another name. */
+const overwriteSchema = v.optional(v.boolean(), false)
+
+/**
+ * A command. `id` is chosen by the client and echoed in the reply. `key` is a random idempotency key: a
+ * command that repeats a key within an hour, on any connection, gets the earlier result and does not run
+ * again. A command on several `torrents` does nothing unless all of them exist.
+ */
+export const Command = v.variant('command', [
+  /**
+   * Adds a torrent. With `start: 'metadata'` it fetches the file list and then waits, so that files can be
+   * selected. `forced` is as in `resume`. `folder` is the download folder; the default is the folder of
+   * `category`, or else `Settings.downloadDir`. An unknown category is created. Adding an existing torrent
+   * succeeds with `known` set. Result: `AddResult`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('add'),
+    source: torrentSourceSchema,
+    start: v.optional(v.picklist(['now', 'metadata', 'paused', 'forced']), 'now'),
+    folder: v.optional(textSchema),
+    trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
+    sequential: v.optional(v.boolean(), false),
+    labels: v.optional(labelListSchema, []),
+    category: v.optional(categoryNameSchema),
+    goal: v.optional(goalOverridesSchema),
+    /** Replaces `Settings.incompleteDir` for this torrent. */
+    incompleteDir: v.optional(settingsFields.incompleteDir),
+    overwrite: overwriteSchema,
+    /** With false, an existing torrent gets no trackers, web seeds or labels from this command. */
+    merge: v.optional(v.boolean()),
+  }),
+  /**
+   * Adds a torrent that another client has saved, and takes ownership of its files. `dryRun` changes nothing.
+   * Result: `ImportResult`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('import'),
+    torrent: importedTorrentSchema,
+    dryRun: v.optional(v.boolean(), false),
+  }),
+  v.strictObject({ ...commonFields, command: v.literal('pause'), torrents: infoHashListSchema }),
+  /**
+   * With `force`, the torrents ignore the queue and their seeding goals until the next `pause` or `resume`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('resume'),
+    torrents: infoHashListSchema,
+    force: v.optional(v.boolean()),
+  }),
+  /** Changes the position of torrents in the queue. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('queue'),
+    torrents: infoHashListSchema,
+    to: v.picklist(['top', 'up', 'down', 'bottom']),
+  }),
+  /** Replaces the torrents' own seeding goal. With `{}`, the global goal applies again. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('set-goal'),
+    torrents: infoHashListSchema,
+    goal: goalOverridesSchema,
+  }),
+  /** Creates a category or changes its folder. It moves no files. `AgentRow.categories` lists all. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('save-category'),
+    name: categoryNameSchema,
+    folder: v.nullable(textSchema),
+  }),
+  /** Removes a category. Its torrents and their files stay. */
+  v.strictObject({ ...commonFields, command: v.literal('remove-category'), name: categoryNameSchema }),
+  /**
+   * Puts torrents in a category, which is created if it is unknown. Null means no category. With `move`,
+   * their files move to the category's folder. Result: `KeptFiles`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('set-category'),
+    torrents: infoHashListSchema,
+    category: v.nullable(categoryNameSchema),
+    move: v.optional(v.boolean()),
+  }),
+  /**
+   * Edits a torrent's trackers, or only lists them. `remove` and `from` are whole URLs from an earlier
+   * result. Result: `TrackerList`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('trackers'),
+    torrent: infoHashSchema,
+    add: v.optional(v.pipe(v.array(trackerUrlSchema), v.maxLength(100))),
+    remove: v.optional(v.pipe(v.array(textSchema), v.maxLength(500))),
+    replace: v.optional(v.strictObject({ from: textSchema, to: trackerUrlSchema })),
+  }),
+  /** Announces now. Torrents that are not running are left out. Result: `AffectedTorrents`. */
+  v.strictObject({ ...commonFields, command: v.literal('reannounce'), torrents: infoHashListSchema }),
+  /** Replaces a passkey in the tracker and web seed URLs of all torrents. Result: `PasskeyReplaced`. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('replace-passkey'),
+    from: passkeySchema,
+    to: passkeySchema,
+  }),
+  /**
+   * `data` also deletes the files that the agent created. With `adopted`, it deletes the torrent's other
+   * files too. Result: `Removed`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('remove'),
+    torrents: infoHashListSchema,
+    data: v.optional(v.boolean(), false),
+    adopted: v.optional(v.boolean(), false),
+  }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('label'),
+    torrents: infoHashListSchema,
+    add: v.optional(labelListSchema, []),
+    remove: v.optional(labelListSchema, []),
+  }),
+  /** Rechecks the data on disk. The state is `checking` meanwhile. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('verify'),
+    torrents: infoHashListSchema,
+    overwrite: overwriteSchema,
+  }),
+  /**
+   * Sets rate limits for the agent, for torrents, or for one of their peers. An omitted limit is unchanged.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('limit'),
+    torrents: v.optional(infoHashListSchema),
+    peer: v.optional(peerEndpointSchema),
+    down: v.optional(rateLimitSchema),
+    up: v.optional(rateLimitSchema),
+  }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('prioritize'),
+    torrent: infoHashSchema,
+    /** File priorities by file index. */
+    files: v.optional(
+      v.pipe(
+        v.array(
+          v.strictObject({
+            file: nonNegativeIntegerSchema,
+            priority: v.picklist(['skip', 'low', 'normal', 'high']),
+          }),
+        ),
+        v.maxLength(MAX_FILES_PER_COMMAND),
+      ),
+    ),
+    peers: v.optional(
+      v.pipe(
+        v.array(
+          v.strictObject({
+            peer: peerEndpointSchema,
+            priority: v.picklist(['ban', 'normal', 'boost', 'pin']),
+          }),
+        ),
+        v.maxLength(1000),
+      ),
+    ),
+    /** Downloads pieces in order, for streaming. */
+    sequential: v.optional(v.boolean()),
+  }),
+  /**
+   * Creates a torrent from a file or folder on the agent's machine and seeds it in place. If `path` is an
+   * HTTP(S) URL, the agent first downloads it to its download folder. Sends `progress` messages while
+   * downloading and hashing. Result: `PublishResult`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('publish'),
+    path: textSchema,
+    name: v.optional(textSchema),
+    version: v.optional(torrentVersionSchema, 'v1'),
+    private: v.optional(v.boolean(), false),
+    comment: v.optional(textSchema),
+    /** Replaces the agent's default trackers. */
+    trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
+    pieceLengthBytes: v.optional(nonNegativeIntegerSchema),
+    /** For a URL: the expected digest of the file, and the `Authorization` header for the origin. */
+    sha256: v.optional(sha256Schema),
+    authorization: v.optional(authorizationSchema),
+    passkeys: includePasskeysSchema,
+  }),
+  /** Result: `ExportResult`. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('export'),
+    torrent: infoHashSchema,
+    passkeys: includePasskeysSchema,
+  }),
+  /**
+   * Moves a torrent's files to another folder on the agent's machine. Replies once they are moved. Result:
+   * `KeptFiles`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('move'),
+    torrent: infoHashSchema,
+    folder: textSchema,
+  }),
+  /**
+   * Renames one file, even if it is not downloaded yet. `name` is not a path: the file stays in its folder.
+   * Result: `KeptFiles`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('rename'),
+    torrent: infoHashSchema,
+    file: nonNegativeIntegerSchema,
+    name: textSchema,
+  }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('add-peers'),
+    torrent: infoHashSchema,
+    peers: v.pipe(v.array(peerEndpointSchema), v.minLength(1), v.maxLength(100)),
+  }),
+  /** Moves the peer listen port (TCP and UDP) until the agent restarts, and announces the new port. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('set-listen-port'),
+    port: portSchema,
+  }),
+  /** Changes the given settings. Result: the complete `Settings`. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('settings'),
+    ...v.partial(v.strictObject(settingsFields)).entries,
+  }),
+  /** Result: `ListResult`. */
+  v.strictObject({ ...commonFields, command: v.literal('list') }),
+  /** Result: `Details`, with all rows. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('show'),
+    torrent: infoHashSchema,
+    parts: detailsPartsSchema,
+  }),
+  /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
+  v.strictObject({ ...commonFields, command: v.literal('subscribe'), dataSaver: dataSaverSchema }),
+  v.strictObject({ ...commonFields, command: v.literal('unsubscribe') }),
+  /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('watch'),
+    torrent: v.nullable(infoHashSchema),
+    parts: v.optional(detailsPartsSchema),
+    dataSaver: dataSaverSchema,
+  }),
+  /** Returns a URL for streaming a file, even while it downloads. Result: `Media`. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('media'),
+    torrent: infoHashSchema,
+    file: nonNegativeIntegerSchema,
+  }),
+  /** Issues a pairing code for a new device. Result: `PairingOffer`. */
+  v.strictObject({ ...commonFields, command: v.literal('pair') }),
+  /** Result: `Devices`. */
+  v.strictObject({ ...commonFields, command: v.literal('devices') }),
+  /**
+   * Revokes a device and the devices paired through it, and closes their connections. Result: `RevokeResult`.
+   */
+  v.strictObject({ ...commonFields, command: v.literal('revoke'), device: textSchema }),
+  /** Returns the key with which browsers subscribe to the agent's notifications. Result: `PushKey`. */
+  v.strictObject({ ...commonFields, command: v.literal('push-key') }),
+  /** Subscribes a browser to notifications (lib/wire/agent/notification.ts), until its device is revoked. */
+  v.strictObject({ ...commonFields, command: v.literal('push'), subscription: pushSubscriptionSchema }),
+  v.strictObject({ ...commonFields, command: v.literal('push-end'), endpoint: textSchema }),
+  /** Sends a test notification. Replies once the push service has accepted it. */
+  v.strictObject({ ...commonFields, command: v.literal('push-test'), endpoint: textSchema }),
+  /**
+   * Lists a folder that `publish`, `move` and `add` may use. Without `path`, lists the allowed roots. Result:
+   * `Folder`.
+   */
+  v.strictObject({ ...commonFields, command: v.literal('browse'), path: v.optional(textSchema) }),
+  /** Lists the datasets. `peers` replaces the addresses of the cluster's agents. Result: `DatasetList`. */
+  v.strictObject({ ...commonFields, command: v.literal('datasets'), peers: v.optional(clusterPeersSchema) }),
+  /** Sets the desired state of a dataset, which the agent then reaches in the background. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('dataset-set'),
+    ...datasetSpecFields,
+    ...datasetPayloadFields,
+  }),
+  /** Starts to remove a dataset. With `retainFiles`, its complete versions stay on disk. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('dataset-remove'),
+    name: datasetNameSchema,
+    retainFiles: v.boolean(),
+  }),
+])
+export type Command = v.InferOutput<typeof Command>
+/** A command as a client writes it, with defaults optional. */
+export type CommandInput = v.InferInput<typeof Command>
+
+export type ReadCommandResult =
+  | { readonly ok: true; readonly command: Command }
+  /** If `id` could be parsed, the agent replies with an error. Otherwise it closes the connection. */
+  | { readonly ok: false; readonly id: number | null; readonly reason: string }
+
+/** Parses and validates a command. Never throws. */
+export function readCommand(message: string): ReadCommandResult {
+  let raw: unknown
+  try {
+    raw = JSON.parse(message)
+  } catch {
+    return { ok: false, id: null, reason: 'invalid JSON' }
+  }
+  const read = v.safeParse(Command, raw, { abortEarly: true })
+  if (read.success) return { ok: true, command: read.output }
+  const id = v.safeParse(v.object({ id: commonFields.id }), raw)
+  const [issue] = read.issues
+  const at = v.getDotPath(issue)
+  return {
+    ok: false,
+    id: id.success ? id.output.id : null,
+    reason: `${at === null ? '' : `${at}: `}${issue.message}`.slice(0, 500),
+  }
+}
+
+export type Settings = v.InferOutput<v.StrictObjectSchema<typeof settingsFields, undefined>>
+
+/** Summary of one torrent. Rates are averages over the last few seconds. */
+export type TorrentRow = {
+  /** 40 hex digits: the v1 infohash if there is one, otherwise the truncated v2 infohash. */
+  readonly infoHash: string
+  readonly name: string
+  readonly state: TorrentState
+  /** Why the torrent failed or what it is waiting for, or null if there is no problem. */
+  readonly problem: string | null
+  /** Fraction of the wanted data that is complete. While `checking`, the progress of the check. */
+  readonly progress: number
+  /** Size of the wanted data, or 0 while in state `metadata`. */
+  readonly sizeBytes: number
+  readonly downBytesPerSecond: number
+  readonly upBytesPerSecond: number
+  readonly downloadedBytes: number
+  readonly uploadedBytes: number
+  /** Number of connected peers. */
+  readonly peers: number
+  /** Swarm counts from a tracker, or null if none has reported any. */
+  readonly seeders: number | null
+  readonly leechers: number | null
+  /** Estimated time to completion, or null if unknown. */
+  readonly secondsLeft: number | null
+  /** Unix time in milliseconds. */
+  readonly addedAt: number
+  readonly completedAt: number | null
+  readonly private: boolean
+  readonly sequential: boolean
+  /** The torrent's own limits in bytes per second, or null for none. */
+  readonly downLimit: number | null
+  readonly upLimit: number | null
+  /** True if `Settings.slowSeeding` or its seeding goal limits its upload rate. */
+  readonly slowed: boolean
+  readonly labels: readonly string[]
+  /** The folder that contains its file or its own folder. */
+  readonly folder: string
+  /**
+   * The real path of its only file, or else of its directory. Null until it has started for the first time.
+   */
+  readonly path: string | null
+  /** While it is in the incomplete directory: the folder that it moves to when it is complete. */
+  readonly finalFolder: string | null
+  readonly category: string | null
+  /** The v2 info-hash as 64 hex digits, or null if it has none. */
+  readonly infoHashV2: string | null
+  /** Size of all files, including skipped and pad files. Null until the metadata is known. */
+  readonly totalBytes: number | null
+  /** Size of the wanted data that is missing. */
+  readonly leftBytes: number
+  /** Number of connected peers that have all pieces. */
+  readonly connectedSeeds: number
+  /** Protocol, host and port of its first tracker, or null if it has none of its own. */
+  readonly tracker: string | null
+  /** Its position among the downloads or among the seeds, from 1. Null if the queue does not limit those. */
+  readonly queuePosition: number | null
+  /** True if it ignores the queue and its seeding goal. */
+  readonly forced: boolean
+  readonly goal: GoalOverrides
+  /** True if it was stopped or slowed down because it has reached its seeding goal. */
+  readonly goalReached: boolean
+  /** Seeding time before `seedingSince`. `seedingSecondsOf` in seeding.ts returns the total. */
+  readonly seedingSeconds: number
+  /** When the current period of seeding began, in Unix milliseconds. Null unless it is seeding. */
+  readonly seedingSince: number | null
+  /** When it last transferred data, in Unix milliseconds, or null if it never has. */
+  readonly lastActiveAt: number | null
+}
+
+/** A group of torrents. If `folder` is null, its new torrents go to `Settings.downloadDir`. */
+export type Category = { readonly name: string; readonly folder: string | null }
+
+export type AgentRow = {
+  readonly name: string
+  readonly version: string
+  /** The peer listen port, or 0 if the agent is not listening. */
+  readonly listenPort: number
+  readonly downBytesPerSecond: number
+  readonly upBytesPerSecond: number
+  /** The active limits, or null for none. */
+  readonly downLimit: number | null
+  readonly upLimit: number | null
+  /** True if the alternative limits are active. */
+  readonly alternative: boolean
+  /** Free space on the download folder's disk, or null if unknown. */
+  readonly freeBytes: number | null
+  /** Number of responsive DHT nodes, or null if the DHT is disabled. */
+  readonly dhtNodes: number | null
+  /** Whether peers can connect to the agent. */
+  readonly reachability: Reachability
+  /** True if the agent runs alongside a cluster and proxies its API. */
+  readonly cluster: boolean
+  /** The default announce URLs of `publish`. `/…` replaces a path that can hold a passkey. */
+  readonly trackers: readonly string[]
+  /** The categories, sorted by name. */
+  readonly categories: readonly Category[]
+}
+
+export type FileRow = {
+  /** Zero-based file index, not counting padding files. */
+  readonly file: number
+  /** Path below the torrent's folder, with `/` as the separator. */
+  readonly path: string
+  readonly sizeBytes: number
+  /** 0 to 1. */
+  readonly progress: number
+  readonly priority: FilePriority
+  /** The path on disk below `TorrentRow.folder`, if it differs from the torrent's name and `path`. */
+  readonly savedAs?: string
+}
+
+/** A file that `remove`, `move` or `rename` has left where it was. */
+export type KeptFile = {
+  /** Absolute path on the agent's machine. */
+  readonly path: string
+  /**
+   * | adopted     | The agent did not create the file.                                       |
+   * | modified    | Another program has changed or replaced the file.                        |
+   * | shared      | Another torrent uses the file.                                           |
+   * | outside     | A symbolic link leads out of the directories that the agent may change.  |
+   * | unreachable | `path` is the torrent's directory, which is missing.                     |
+   * | symlink     | The file is behind a symbolic link.                                      |
+   * | readonly    | A move cannot delete the source, because its directory is read-only.     |
+   * | duplicate   | The target of a move already had the same bytes.                         |
+   */
+  readonly reason:
+    | 'adopted'
+    | 'modified'
+    | 'shared'
+    | 'outside'
+    | 'unreachable'
+    | 'symlink'
+    | 'readonly'
+    | 'duplicate'
+}
+/** `kept` lists at most 100 of the `keptCount` files. */
+export type KeptFiles = { readonly kept: readonly KeptFile[]; readonly keptCount: number }
+/** `deleted` is a number of files. */
+export type Removed = KeptFiles & { readonly deleted: number }
+
+export type PeerRow = {
+  /** `ADDRESS:PORT`. */
+  readonly peer: string
+  /** The peer's self-reported name (untrusted, at most 63 bytes), or null if it sent none. */
+  readonly name: string | null
+  /** Client name and version, from the extended handshake or peer ID. This is untrusted text. */
+  readonly client: string
+  readonly source: string
+  readonly incoming: boolean
+  readonly encrypted: boolean
+  /** True if the connection uses uTP (BEP 29). */
+  readonly utp: boolean
+  readonly progress: number
+  readonly downBytesPerSecond: number
+  readonly upBytesPerSecond: number
+  readonly downloadedBytes: number
+  readonly uploadedBytes: number
+  /** `downloading`: we are interested and the peer has unchoked us. `uploading`: the reverse. */
+  readonly downloading: boolean
+  readonly uploading: boolean
+  /**
+   * Why the peer is unchoked, or null if it is not. `pinned` and `boosted`: by the user. `rate`: it is among
+   * the fastest. `optimistic`: the optimistic unchoke. `free-slot`: there are enough slots for all.
+   */
+  readonly unchokeReason: 'pinned' | 'boosted' | 'rate' | 'optimistic' | 'free-slot' | null
+  /** The priority, which applies to all peers at its address. */
+  readonly priority: PeerPriority
+  /** The peer's own limits in bytes per second, or null for none. */
+  readonly downLimit: number | null
+  readonly upLimit: number | null
+}
+
+export type TrackerRow = {
+  readonly url: string
+  readonly tier: number
+  readonly state: 'waiting' | 'announcing' | 'working' | 'failing'
+  /** The error of the last announce, or null if it succeeded. */
+  readonly problem: string | null
+  /** The `ADDRESS:PORT` behind the URL that last responded, or null if none has. */
+  readonly lastEndpoint: string | null
+  readonly seeders: number | null
+  readonly leechers: number | null
+  /** Time of the next announce in Unix milliseconds, or null if none is scheduled. */
+  readonly nextAt: number | null
+}
+
+/** A torrent's trackers with their whole URLs, which can contain a passkey. */
+export type TrackerList = {
+  /** `editable` is false for a tracker that comes from `--tracker` or from the local network. */
+  readonly trackers: readonly (TrackerRow & { readonly editable: boolean })[]
+}
+
+/** Fields of the .torrent file. The texts are untrusted, and empty if the file does not have them. */
+export type TorrentInfo = {
+  readonly comment: string
+  readonly createdBy: string
+  /** Unix time in milliseconds, or null if unknown. */
+  readonly createdAt: number | null
+  /** The folder above the paths of `FileRow`, with a slash, or empty. It is not the display name. */
+  readonly pathPrefix: string
+  readonly pieceLengthBytes: number
+  readonly piecesCount: number
+}
+
+/** An HTTP server that has the torrent's files (BEP 19). */
+export type WebSeedRow = {
+  readonly url: string
+  /** The last failure of the server as a whole, or null. */
+  readonly problem: string | null
+  /** Number of files that the server does not deliver correctly. */
+  readonly failedFilesCount: number
+  /** The first 100 of those files. `path` is as in `FileRow`. */
+  readonly failedFiles: readonly { readonly path: string; readonly problem: string }[]
+}
+
+export type PieceMap = {
+  readonly count: number
+  readonly lengthBytes: number
+  /** Bitfield of the complete pieces in base64, high bit first as in BEP 3. */
+  readonly have: string
+  /** Indices of the partial pieces. */
+  readonly partial: readonly number[]
+  /**
+   * Availability in base64: one byte per piece with the number of connected peers that have it, capped at
+   * 255. Null if unknown.
+   */
+  readonly peers: string | null
+}
+
+/**
+ * An entry of a torrent's event log, which starts when the agent does. The less obvious kinds:
+ * - `metadata`: the metadata was received.
+ * - `disk-error`, `disk-ready`: a disk error began or ended.
+ * - `hash-failed`: a piece failed its hash check.
+ * - `banned`: a peer was banned.
+ * - `tracker-working`, `tracker-error`: a tracker works or fails.
+ * - `source-error`: the download of a magnet link's .torrent file (`xs`) failed.
+ */
+export type LogRow = {
+  /** Unix time in milliseconds. */
+  readonly at: number
+  readonly kind:
+    | ('started' | 'paused' | 'metadata' | 'complete' | 'failed' | 'moved' | 'conflict')
+    | ('queued' | 'goal-reached' | 'hook-error')
+    | (
+        | 'disk-error'
+        | 'disk-ready'
+        | 'hash-failed'
+        | 'banned'
+        | 'tracker-working'
+        | 'tracker-error'
+        | 'source-error'
+      )
+  /** Details, which may include untrusted text, or empty. */
+  readonly detail: string
+}
+
+/** A torrent's details. Parts that were not requested or have not changed are omitted. */
+export type Details = {
+  readonly infoHash: string
+  /** All files at first, and later only the rows that changed. */
+  readonly files?: readonly FileRow[]
+  /** Always the complete list. */
+  readonly peers?: readonly PeerRow[]
+  readonly trackers?: readonly TrackerRow[]
+  /** Sent with the `trackers` part. Empty unless the torrent is running. */
+  readonly webSeeds?: readonly WebSeedRow[]
+  readonly pieces?: PieceMap
+  /** Omitted until the metadata is known. */
+  readonly info?: TorrentInfo
+  /** The most recent entries, oldest first. */
+  readonly log?: readonly LogRow[]
+}
+
+export type ListResult = { readonly agent: AgentRow; readonly torrents: readonly TorrentRow[] }
+export type AddResult = {
+  readonly infoHash: string
+  readonly name: string
+  readonly known: boolean
+  /** Present if the .torrent file supplied the metadata that a magnet link was waiting for. */
+  readonly metadataAdded?: true
+  /** The folder of a known torrent, if the command named another one. `add` never moves files. */
+  readonly existingFolder?: string
+}
+/** The info-hashes of the torrents that a command has applied to. */
+export type AffectedTorrents = { readonly torrents: readonly string[] }
+/** `inOptions` is true if a URL of `--tracker` has the old passkey. The command cannot change that URL. */
+export type PasskeyReplaced = AffectedTorrents & { readonly inOptions: boolean }
+type SharedTorrent = {
+  readonly magnet: string
+  readonly torrent: string
+  /** The number of announce URLs that were left out or lost their passkey. It is 0 if `passkeys` was set. */
+  readonly omittedTrackersCount: number
+  /** The other top-level fields of the .torrent file that were left out, such as `url-list` and `comment`. */
+  readonly omittedFields: readonly string[]
+}
+/** `torrent` is the path of the .torrent file on the agent's machine. */
+export type PublishResult = SharedTorrent & { readonly infoHash: string }
+/** `torrent` is the .torrent file in base64. */
+export type ExportResult = SharedTorrent & { readonly name: string }
+/** `path` can be fetched from the control port without a token until `expiresAt` (Unix milliseconds). */
+export type Media = { readonly path: string; readonly type: string; readonly expiresAt: number }
+export type Folder = {
+  readonly path: string
+  readonly entries: readonly { readonly name: string; readonly folder: boolean; readonly sizeBytes: number }[]
+}
+
+/** A paired browser or phone, which controls the agent with its own token. */
+export type DeviceRow = {
+  readonly name: string
+  /** The device that issued its pairing code, or null if the local user did. */
+  readonly pairedBy: string | null
+  /** Unix time in milliseconds. */
+  readonly pairedAt: number
+  readonly seenAt: number
+  readonly connected: boolean
+  /** True for the device that sent the command. */
+  readonly current: boolean
+}
+export type Devices = { readonly devices: readonly DeviceRow[] }
+/** Names of the revoked devices. */
+export type RevokeResult = { readonly revoked: readonly string[] }
+/**
+ * A pairing code and where to use it.
+ * - `origins`: the web UI's origins, such as `http://192.0.2.1:5550`, with the most likely to be reachable
+ *   first.
+ * - `local`: true if they are reachable only from the agent's machine.
+ * - `controlHostFlag`: the flag that sets the listen address in the command that started the agent.
+ */
+export type PairingOffer = {
+  readonly code: string
+  readonly expiresAt: number
+  readonly origins: readonly string[]
+  readonly local: boolean
+  readonly controlHostFlag: string
+}
+
+/** The agent's VAPID public key in base64url (RFC 8292). */
+export type PushKey = { readonly publicKey: string }
+
+/** Result types by command. Other commands return null. */
+export type Results = {
+  'push-key': PushKey
+  add: AddResult
+  import: ImportResult
+  remove: Removed
+  move: KeptFiles
+  rename: KeptFiles
+  'set-category': KeptFiles
+  trackers: TrackerList
+  reannounce: AffectedTorrents
+  'replace-passkey': PasskeyReplaced
+  publish: PublishResult
+  export: ExportResult
+  settings: Settings
+  list: ListResult
+  show: Details
+  media: Media
+  browse: Folder
+  pair: PairingOffer
+  devices: Devices
+  revoke: RevokeResult
+  datasets: DatasetList
+}
+
+export type ErrorCode =
+  /** The command does not match the schema. */
+  | 'malformed'
+  /** No such torrent, file or peer. */
+  | 'unknown'
+  /** The agent is not allowed to access that path or address. */
+  | 'forbidden'
+  /** The command is valid but cannot be carried out, at least for now. */
+  | 'impossible'
+  /** A limit has been reached. */
+  | 'busy'
+  /** An internal error. The agent's log has details. */
+  | 'internal'
+
+export type Reply =
+  | { readonly kind: 'reply'; readonly id: number; readonly result: Results[keyof Results] | null }
+  | {
+      readonly kind: 'reply'
+      readonly id: number
+      readonly error: { readonly code: ErrorCode; readonly message: string }
+    }
+
+/** A full snapshot, which replaces all earlier state. */
+export type State = { readonly kind: 'state'; readonly number: number } & ListResult
+/**
+ * The changes since the message with the previous `number`. After a gap, send `subscribe` again. There are at
+ * most four patches per second.
+ */
+export type Patch = {
+  readonly kind: 'patch'
+  readonly number: number
+  readonly agent?: Partial<AgentRow>
+  /** The changed fields of each torrent. A new torrent has all fields. */
+  readonly torrents?: readonly (Pick<TorrentRow, 'infoHash'> & Partial<TorrentRow>)[]
+  readonly removed?: readonly string[]
+}
+
+export type MessageFromAgent =
+  /** The first message on a connection. */
+  | { readonly kind: 'welcome'; readonly agent: AgentRow }
+  | Reply
+  | State
+  | Patch
+  | ({ readonly kind: 'details' } & Details)
+  /** Progress of a long-running command, from 0 to 1. */
+  | { readonly kind: 'progress'; readonly id: number; readonly progress: number }

@@ -1,0 +1,154 @@
+// Fetches the test cluster's programs: the Kubernetes servers, etcd and CoreDNS from conda-forge, and
+// containerd from Debian. Also builds the pause and CoreDNS images. Results are cached under a key derived
+// from the package versions. Requires Linux and root, and otherwise returns a reason for skipping.
+
+import { spawnSync } from 'node:child_process'
+import { existsSync, mkdirSync, symlinkSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { cacheFolder, getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
+import { fetchPrograms } from '@skep/testing/tools/conda.ts'
+import { findKubeTools, KUBE_PACKAGES } from '@skep/testing/tools/kube.ts'
+import { type Entry, fileEntry, type ImageConfig, writeImage } from '../../../../tools/release/archive.ts'
+import { findSharedLibraries } from '../../../../tools/release/image.ts'
+
+/** conda-forge packages, pinned to the newest versions available there. */
+const CONDA_PACKAGES = ['kubernetes-server=1.34.3', 'kubernetes-node=1.34.3', 'etcd=3.4.16', 'coredns=1.8.4']
+/** Cache format version. Increment it when the same packages produce different cache contents. */
+const CACHE_FORMAT_VERSION = '3'
+/** Debian packages, each with a program whose presence shows that the package is installed. */
+const DEBIAN_PACKAGES = {
+  containerd: 'containerd',
+  runc: 'runc',
+  'containernetworking-plugins': '/usr/lib/cni/bridge',
+  iptables: 'iptables',
+  nftables: 'nft',
+  iproute2: 'ip',
+  openssl: 'openssl',
+  curl: 'curl',
+} as const
+const INSTALL_TIMEOUT_MS = 300_000
+
+export type BuiltServers = {
+  readonly kind: 'built'
+  readonly folder: string
+  readonly kubectl: string
+  readonly helm: string
+}
+export type MissingPrerequisite = { readonly kind: 'missing'; readonly reason: string }
+
+const missingPrerequisite = (reason: string): MissingPrerequisite => ({ kind: 'missing', reason })
+
+/** Fetches everything that the cluster needs, or returns the reason why it cannot run on this machine. */
+export async function buildServers(
+  print: (line: string) => void,
+): Promise<BuiltServers | MissingPrerequisite> {
+  if (process.platform !== 'linux')
+    return missingPrerequisite(
+      `the test cluster needs Linux namespaces, but this system is ${process.platform}`,
+    )
+  if (process.getuid?.() !== 0) return missingPrerequisite('the test cluster needs root to create namespaces')
+  if (!canCreateNamespaces())
+    return missingPrerequisite('this system does not permit creating namespaces (unshare failed)')
+  const name = cacheKey()
+  if (!existsSync(join(cacheFolder(), name)) && !commandSucceeds('micromamba', ['--version']))
+    return missingPrerequisite(
+      'micromamba is needed to install the Kubernetes servers: https://mamba.readthedocs.io',
+    )
+  const tools = await findKubeTools()
+  if (tools.kind === 'missing') return missingPrerequisite(tools.reason)
+  const packages = installPackages(print)
+  if (packages !== undefined) return missingPrerequisite(packages)
+  const { kubectl, helm4: helm } = tools.tools
+  await getOrCreateCachedFolder(name, async (into) => {
+    print(`downloading ${CONDA_PACKAGES.join(', ')} to the tool cache`)
+    const error = fetchPrograms(into, CONDA_PACKAGES)
+    if (error !== undefined) throw new Error(`cannot download the Kubernetes servers: ${error}`)
+    await buildImages(join(into, 'bin'))
+    for (const [program, path] of Object.entries({ kubectl, helm }))
+      symlinkSync(path, join(into, 'bin', program))
+  })
+  return { kind: 'built', folder: serversFolder(), kubectl, helm }
+}
+
+const cacheKey = (): string =>
+  `servers-${keyOf([CACHE_FORMAT_VERSION, process.arch, ...CONDA_PACKAGES, ...Object.values(KUBE_PACKAGES)])}`
+
+/** Returns the cache directory of the server binaries. */
+export const serversFolder = (): string => join(cacheFolder(), cacheKey(), 'bin')
+
+const commandSucceeds = (program: string, args: readonly string[]): boolean =>
+  spawnSync(program, args, { stdio: 'ignore' }).status === 0
+
+const canCreateNamespaces = (): boolean =>
+  commandSucceeds('unshare', [
+    '--mount',
+    '--net',
+    '--pid',
+    '--uts',
+    '--fork',
+    'ip',
+    'link',
+    'set',
+    'lo',
+    'up',
+  ]) || commandSucceeds('unshare', ['--mount', '--net', '--pid', '--uts', '--fork', 'true'])
+
+function installPackages(print: (line: string) => void): string | undefined {
+  const absent = Object.entries(DEBIAN_PACKAGES)
+    .filter(([, program]) =>
+      program.startsWith('/')
+        ? !existsSync(program)
+        : !commandSucceeds('sh', ['-c', `command -v ${program}`]),
+    )
+    .map(([name]) => name)
+  if (absent.length === 0) return undefined
+  if (!commandSucceeds('sh', ['-c', 'command -v apt-get'])) return `not installed: ${absent.join(', ')}`
+  print(`installing ${absent.join(', ')}`)
+  const options = {
+    env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
+    timeout: INSTALL_TIMEOUT_MS,
+  } as const
+  spawnSync('apt-get', ['update', '-qq'], { ...options, stdio: 'ignore' })
+  const done = spawnSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...absent], {
+    ...options,
+    encoding: 'utf8',
+  })
+  return done.status === 0
+    ? undefined
+    : `apt-get install ${absent.join(' ')}: ${done.stderr.trim().slice(-300)}`
+}
+
+/**
+ * Builds the pause and CoreDNS images. The pause container only has to hold a pod's namespaces open, so it
+ * runs `sleep`. The file names sort in the order in which a node needs the images.
+ */
+async function buildImages(bin: string): Promise<void> {
+  mkdirSync(join(bin, 'images'))
+  await packProgram(join(bin, 'images/0-pause.tar'), 'localhost/pause:1', '/bin/sleep', 'infinity')
+  await packProgram(join(bin, 'images/1-coredns.tar'), 'localhost/coredns:1', join(bin, 'coredns'))
+}
+
+/** Builds an image that runs `program` from /usr/bin. The program may depend only on the C library. */
+export async function packProgram(
+  output: string,
+  name: string,
+  program: string,
+  ...args: string[]
+): Promise<void> {
+  const path = `usr/bin/${basename(program)}`
+  const config: ImageConfig = {
+    Entrypoint: [`/${path}`, ...args],
+    Env: ['PATH=/usr/bin'],
+    WorkingDir: '/',
+    User: '',
+    Labels: {},
+    ExposedPorts: {},
+    Volumes: {},
+  }
+  // ldd is unreliable for Go programs, so every image gets the libraries that `sleep` needs.
+  const libraries = [...findSharedLibraries('/bin/sleep')].map(([to, from]): Entry => {
+    return { kind: 'file', path: to.slice(1), from, mode: 0o755 }
+  })
+  const arch = process.arch === 'arm64' ? 'arm64' : 'amd64'
+  await writeImage(output, name, config, [[fileEntry(path, program), ...libraries]], arch)
+}

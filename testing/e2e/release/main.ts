@@ -1,0 +1,195 @@
+// Entry point of `npm run e2e -- release`. Builds the release, installs each artifact in an empty directory,
+// and runs smoke.ts against it as a user without privileges, in a network namespace.
+
+import assert from 'node:assert/strict'
+import { chmodSync, chownSync, cpSync, globSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
+import { runProgram } from '@skep/testing/harness/processes.ts'
+import { runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
+import { requireKubeTools } from '@skep/testing/tools/kube.ts'
+import { renderChart } from '../../../tools/chart/manifests.ts'
+import type { ImageConfig } from '../../../tools/release/archive.ts'
+import { buildRelease, FILE_NAMES } from '../../../tools/release/main.ts'
+import { ROOT, VERSION } from '../../../tools/release/version.ts'
+
+const NOBODY = 65534
+const AS_NOBODY = ['setpriv', `--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups']
+const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin'
+const TIMEOUT_MS = 300_000
+
+/** Runs a command and returns its output. Rejects if it fails. */
+async function run(command: readonly string[], cwd: string, env = process.env): Promise<string> {
+  const { code, out, err } = await runProgram(command, { cwd, env, timeoutMs: TIMEOUT_MS })
+  if (code !== 0) throw new Error(`${command.join(' ')} exited with ${code}:\n${out}${err}`)
+  return out
+}
+
+/** Runs smoke.ts in new namespaces, after the shell commands in `setup`. `skep` is the command to test. */
+async function smokeTest(skep: readonly string[], cwd: string, env: NodeJS.ProcessEnv, setup = ':') {
+  const unshare = ['unshare', '--net', '--pid', '--fork', '--kill-child', '--mount-proc']
+  const shell = ['sh', '-ec', `ip link set lo up; ${setup}; "$@"`, 'sh']
+  await run(
+    [...unshare, ...shell, process.execPath, join(import.meta.dirname, 'smoke.ts'), ...skep],
+    cwd,
+    env,
+  )
+}
+
+/** The artifacts, and the directories in which the scenarios install them. */
+class Installations {
+  readonly folder: string
+  readonly dist: string
+  /** The unpacked archive. Its Node.js also runs the npm package. */
+  readonly archive: string
+
+  constructor(folder: string) {
+    this.folder = folder
+    this.dist = join(folder, 'dist')
+    this.archive = join(folder, `skep-${VERSION}`)
+  }
+
+  /** Creates an empty home directory for the user without privileges. */
+  createHome(name: string): string {
+    const home = join(this.folder, name)
+    mkdirSync(home)
+    chownSync(home, NOBODY, NOBODY)
+    return home
+  }
+
+  /** Returns an environment in which the user has Node.js, npm and a global prefix in `home`. */
+  async npmEnvironment(home: string): Promise<NodeJS.ProcessEnv> {
+    // The installed npm may be in a directory that only root can read.
+    const npm = join(this.folder, 'npm')
+    const cli = process.env.npm_execpath
+    assert.ok(cli !== undefined, 'start this suite with npm run e2e -- release')
+    cpSync(join(cli, '../..'), npm, { recursive: true, dereference: true, force: false })
+    mkdirSync(join(home, 'tools'))
+    for (const name of ['npm', 'npx']) symlinkSync(join(npm, `bin/${name}-cli.js`), join(home, 'tools', name))
+    const network = Object.entries(process.env).filter(([name]) =>
+      /_proxy$|^NODE_EXTRA_CA_CERTS$/i.test(name),
+    )
+    return {
+      ...Object.fromEntries(network),
+      HOME: home,
+      PATH: [
+        join(home, 'bin'),
+        join(home, 'tools'),
+        join(this.archive, 'node_modules/.bin'),
+        SYSTEM_PATH,
+      ].join(':'),
+      npm_config_prefix: home,
+      npm_config_registry: (await run(['npm', 'config', 'get', 'registry'], ROOT)).trim(),
+      npm_config_update_notifier: 'false',
+    }
+  }
+
+  async sizeOf(path: string): Promise<string> {
+    return `${Number.parseInt(await run(['du', '-sm', path], this.folder), 10)} MiB installed`
+  }
+}
+
+async function testArchive(all: Installations): Promise<string> {
+  await run(['tar', '-xf', join(all.dist, FILE_NAMES.archive)], all.folder)
+  const home = all.createHome('archive')
+  const env = { PATH: SYSTEM_PATH }
+  symlinkSync(join(all.archive, 'bin/skep'), join(home, 'skep'))
+  const skep = [...AS_NOBODY, join(home, 'skep')]
+  await smokeTest(skep, home, env)
+  assert.equal(await run([...skep, '--version'], home, env), `${VERSION}\n`)
+  // These use the parts of the release that a tracker and an agent do not load at startup.
+  assert.match(await run([...skep, 'operator', '--help'], home, env), /Usage: skep operator/)
+  await run([...skep, 'bench', 'bridge', '--scripts', 'k6'], home, env)
+  assert.match(readFileSync(join(home, 'k6/scenarios/steady.ts'), 'utf8'), /export/)
+  const libraries = globSync(join(all.archive, 'bundle/*.cjs')).map((path) => `--require=${path}`)
+  assert.ok(libraries.some((path) => path.endsWith('yaml.cjs')))
+  await run([process.execPath, ...libraries, '--eval', '0'], home, env)
+  return all.sizeOf(all.archive)
+}
+
+async function testGlobalInstall(all: Installations): Promise<string> {
+  const home = all.createHome('global')
+  const env = await all.npmEnvironment(home)
+  await run([...AS_NOBODY, 'npm', 'install', '--global', join(all.dist, FILE_NAMES.package)], home, env)
+  const size = await all.sizeOf(join(home, 'lib'))
+  await smokeTest([...AS_NOBODY, 'skep'], home, env)
+  const oldNode = 'data:text/javascript,Object.defineProperty(process.versions,"node",{value:"20.0.0"})'
+  await assert.rejects(
+    run([process.execPath, '--import', oldNode, join(home, 'bin/skep')], home, env),
+    /exited with 70:\nskep: Node\.js 26 or later is required/,
+  )
+  return size
+}
+
+async function testNpx(all: Installations): Promise<void> {
+  const home = all.createHome('npx')
+  const env = await all.npmEnvironment(home)
+  const npx = [...AS_NOBODY, 'npx', '--yes', '--package', join(all.dist, FILE_NAMES.package), 'skep']
+  assert.equal(await run([...npx, '--version'], home, env), `${VERSION}\n`)
+  await smokeTest(npx, home, { ...env, npm_config_offline: 'true' })
+}
+
+/** Runs the image as a container engine would: with its own configuration, and a read-only root. */
+async function testImage(all: Installations): Promise<string> {
+  const folder = join(all.folder, 'image')
+  mkdirSync(join(folder, 'root'), { recursive: true })
+  await run(['tar', '-xf', join(all.dist, FILE_NAMES.image)], folder)
+  const readJson = (name: string) => JSON.parse(readFileSync(join(folder, name), 'utf8'))
+  const [{ Config, Layers }] = readJson('manifest.json') as [{ Config: string; Layers: string[] }]
+  for (const layer of Layers) await run(['tar', '-xf', layer, '-C', 'root'], folder)
+  const size = await all.sizeOf(join(folder, 'root'))
+  const { Entrypoint, Env, User, WorkingDir } = readJson(Config).config as ImageConfig
+  const [uid, gid] = User.split(':')
+  const mounts = `mkdir root/proc root/dev; mount --bind root root; mount --bind root/data root/data
+    mount -t proc proc root/proc; mount --rbind /dev root/dev; mount -o remount,bind,ro root`
+  const enter = ['unshare', '--root=root', `--wd=${WorkingDir}`, `--setuid=${uid}`, `--setgid=${gid}`]
+  const env = Object.fromEntries(
+    [...Env, 'SKEP_AGENT_DOWNLOAD_DIR=/data/files'].map((line) => line.split('=')),
+  )
+  await smokeTest([...enter, ...Entrypoint], folder, env, mounts)
+  return size
+}
+
+/** The `kube` suite installs the charts' sources, so the packages must render the same objects. */
+async function testCharts(all: Installations): Promise<void> {
+  const { helm3, helm4 } = await requireKubeTools()
+  const flags = ['--set', 'image.repository=registry.example/skep', '--include-crds']
+  for (const [chart, name] of Object.entries(FILE_NAMES.charts))
+    for (const helm of [helm3, helm4]) {
+      const packaged = join(all.dist, name)
+      await run([helm, 'lint', '--strict', packaged, ...flags.slice(0, 2)], all.folder)
+      const rendered = await renderChart(helm, packaged, flags)
+      assert.ok(rendered.includes(`registry.example/skep:${VERSION}`))
+      assert.equal(rendered, await renderChart(helm, join(ROOT, 'charts', chart), flags))
+    }
+}
+
+async function testRelease(suite: Suite, options: { dist?: string }): Promise<unknown> {
+  if (!canCreateNamespaces()) {
+    reportMissingPrerequisite('root', 'the release suite needs Linux namespaces')
+    return 'skipped'
+  }
+  chmodSync(suite.folder, 0o755)
+  const all = new Installations(suite.folder)
+  const isBuilt = await suite.scenario('the checksums match the artifacts', async () => {
+    if (options.dist === undefined) await buildRelease(all.dist)
+    else cpSync(resolve(options.dist), all.dist, { recursive: true })
+    const checked = await run(['sha256sum', '--check', 'SHA256SUMS'], all.dist)
+    assert.equal(checked.match(/: OK$/gm)?.length, 5)
+  })
+  if (!isBuilt) return
+  await suite.scenario('the archive runs from a read-only directory', () => testArchive(all))
+  await suite.scenario('the package runs after npm install --global', () => testGlobalInstall(all))
+  await suite.scenario('the package runs with npx', () => testNpx(all))
+  await suite.scenario('the image runs with a read-only root', () => testImage(all))
+  return suite.scenario('the packaged charts render as their sources do', () => testCharts(all))
+}
+
+await runSuite(
+  suiteCommand(
+    'release',
+    'Build the release, then install and start each artifact. Needs Linux and root.',
+  ).option('--dist <folder>', 'Test the artifacts that npm run release has written to this folder.'),
+  { run: testRelease },
+)
