@@ -16,15 +16,16 @@ test('shipped code imports no development-only package', () => {
     packages: Record<string, { dev?: boolean }>
   }
   const missing: string[] = []
-  let seen = 0
+  const seen = new Set<string>()
   for (const path of projectFiles(SHIPPED_FILE_GLOBS).filter((each) => !UNSHIPPED_FILE_PATTERN.test(each)))
     for (const { target: name, kind } of importsOf(path)) {
       const parts = name.split('/').slice(0, name.startsWith('@') ? 2 : 1)
       const found = packages[`node_modules/${parts.join('/')}`]
       if (found === undefined || kind === 'type') continue
-      seen++
+      seen.add(name)
       if (found.dev) missing.push(`${path}: ${name}`)
     }
-  assert.ok(seen > 100)
+  for (const name of ['commander', 'classic-level', 'ws', '@connectrpc/connect'])
+    assert.ok(seen.has(name), `no import of ${name} was found`)
   assert.deepEqual(missing, [])
 })

@@ -10,6 +10,36 @@ import { importsOf, projectFiles, ROOT } from './project-files.ts'
 const PURE_MODULE_PATTERN =
   /^(lib\/wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|network\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
 
+/** The folders of each program from top to bottom, as its README describes them. */
+const LAYERS = {
+  tracker: [
+    'commands',
+    'multicast',
+    'server',
+    'admin',
+    'replica-thread',
+    'frontend',
+    'shard',
+    'announce',
+    'replica',
+    'config',
+    'threads',
+    'swarm',
+  ],
+  agent: [
+    'commands',
+    'startup',
+    'api',
+    'session',
+    'engine',
+    'discovery',
+    'peer',
+    'network',
+    'storage',
+    'torrent',
+  ],
+}
+
 const sourceFiles = projectFiles(['**/*.{ts,tsx}', 'docs/.vitepress/**/*.ts'])
   .filter((path) => !path.includes('/gen/'))
   .map((path) => ({ path, text: readFileSync(join(ROOT, path), 'utf8') }))
@@ -33,7 +63,7 @@ const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]
   'pure code imports only pure code': ({ from, to }) =>
     PURE_MODULE_PATTERN.test(from) && !PURE_MODULE_PATTERN.test(to),
   'replication does not import the swarm table': ({ from, to }) =>
-    /^tracker\/replica\//.test(from) && to.startsWith('tracker/swarm/'),
+    from.startsWith('tracker/replica/') && to.startsWith('tracker/swarm/'),
   'front ends do not import replication': ({ from, to }) =>
     from.startsWith('tracker/frontend/') && to.startsWith('tracker/replica/'),
 }
@@ -41,6 +71,19 @@ const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]
 for (const [rule, isForbidden] of Object.entries(FORBIDDEN_IMPORT_RULES))
   test(rule, () => {
     assert.deepEqual(importEdges.filter(isForbidden), [])
+  })
+
+for (const [program, layers] of Object.entries(LAYERS))
+  test(`imports point down the layers of ${program}/`, () => {
+    const layerOf = (path: string): number => layers.indexOf(path.split('/')[1]!)
+    const inside = importEdges.filter(
+      ({ from, to }) =>
+        workspaceOf(from) === program && workspaceOf(to) === program && !from.includes('/sim/'),
+    )
+    assert.deepEqual(
+      inside.filter(({ from, to }) => layerOf(from) === -1 || layerOf(to) < layerOf(from)),
+      [],
+    )
   })
 
 test('there are no import cycles between folders', () => {
