@@ -16,8 +16,8 @@ import {
   MIN_NETWORK_KEY_LENGTH,
   controlToken as tokenOf,
 } from '@skep/wire/crypto/network-key.ts'
-import { toDataDirError } from '../../config/data-dir.ts'
 import { derivePsk, MAX_NETWORK_KEYS } from '../../replica/transport/psk.ts'
+import { toDataDirError } from '../../replica-thread/data-dir.ts'
 
 /** The network key cannot be used. The message says what to do. */
 export class NetworkKeyError extends ExitError {

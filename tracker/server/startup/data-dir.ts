@@ -4,8 +4,8 @@
 import type { Logger } from '@skep/runtime/log.ts'
 import { keyWarnings } from '../../admin/keys/key-warnings.ts'
 import { readOrGenerateNetworkKey, WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
-import { prepareDataDir } from '../../config/data-dir.ts'
 import type { TrackerConfig } from '../../config/types.ts'
+import { prepareDataDir } from '../../replica-thread/data-dir.ts'
 import { ReplicaFailed } from '../../replica-thread/handle.ts'
 
 /**
