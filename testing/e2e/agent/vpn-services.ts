@@ -1,6 +1,6 @@
 // The servers that the agent contacts in the VPN and proxy scenarios: DNS, a UDP and HTTP tracker, and an
-// HTTPS server for .torrent URLs, web seeds, the relay and Web Push. They run on the hub and record their
-// clients' addresses.
+// HTTPS server for .torrent URLs, web seeds and Web Push. They run on the hub and record their clients'
+// addresses.
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -47,14 +47,7 @@ export async function startServices(folder: string, addressesByName: Readonly<Re
   const https = createServer(authority.issue({ names: [HUB_NAME], days: 1 }), (request, response) => {
     const path = join(folder, request.url!)
     const [from, to] = request.headers.range?.match(/\d+/g)?.map(Number) ?? []
-    const kind =
-      request.method === 'POST'
-        ? 'push'
-        : request.headers.upgrade
-          ? 'relay'
-          : from === undefined
-            ? 'URL'
-            : 'web seed'
+    const kind = request.method === 'POST' ? 'push' : from === undefined ? 'URL' : 'web seed'
     record(kind, request.socket.remoteAddress)
     if (!existsSync(path)) response.writeHead(kind === 'push' ? 201 : 404).end()
     else if (from === undefined) response.end(readFileSync(path))

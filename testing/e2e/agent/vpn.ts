@@ -22,7 +22,7 @@ import { type Services, startServices } from './vpn-services.ts'
 const CONTENT_BYTES = 1 << 20
 const TIMEOUT_MS = 60_000
 const [AGENT_HOST, SEEDER_HOST, PROXY_HOST] = [0, 1, 2]
-const REQUEST_KINDS = ['DNS', 'URL', 'HTTP announce', 'tracker API', 'web seed', 'relay', 'push']
+const REQUEST_KINDS = ['DNS', 'URL', 'HTTP announce', 'tracker API', 'web seed', 'push']
 
 /** Starts the servers. `seeder.test` and `proxy.test` name those hosts. */
 const startServicesFor = ({ folder, hosts }: Fixture): Promise<Services> =>
@@ -38,7 +38,7 @@ function startAgentWith(fixture: Fixture, services: Services, ...flags: string[]
     commandPrefix: withEtcFiles(fixture.folder, { 'resolv.conf': `nameserver ${HUB_IPV4_ADDRESS}` }),
     extraFlags: [
       ...['--dht', 'on', '--dht-bootstrap', `seeder.test:${PEER_PORT}`, '--lsd', 'on', '--ca', caFile],
-      ...['--tracker', httpTrackerUrl, '--relay', origin, '--push-services', origin, ...flags],
+      ...['--tracker', httpTrackerUrl, '--push-services', origin, ...flags],
     ],
   })
 }
