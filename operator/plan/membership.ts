@@ -36,6 +36,8 @@ const NON_VOLUME_FAILURE_PATTERN = /Image|Config|CrashLoop|RunContainer|CreateCo
  * Only with these codes does a crash loop justify a new volume.
  */
 const BAD_VOLUME_EXIT_CODES: readonly (number | null)[] = [65, 74, 78]
+/** Exit code of a replica that rejects its configuration, or the intact data of another release. */
+const USAGE_EXIT_CODE = 64
 
 /**
  * Waits while there is no leader. Membership cannot change then, and any other step could make things worse.
@@ -126,6 +128,8 @@ export const planLostMemberReplacement = (v: PlannerView): PlannerDecision | nul
     if (v.nowMs - Math.max(since, pod.createdAtMs) < graceMs) continue
     // Skip a replica whose PersistentVolumeClaim is still Pending, because a new claim would not help.
     if (claim?.phase === 'Pending') continue
+    // The waiting reason does not always show a crash loop, because it is empty during each restart.
+    if (pod.lastExitCode === USAGE_EXIT_CODE) continue
     if (
       NON_VOLUME_FAILURE_PATTERN.test(pod.waitingReason) &&
       !BAD_VOLUME_EXIT_CODES.includes(pod.lastExitCode)
