@@ -92,6 +92,8 @@ export type ObservedBootstrapConfig = {
    * The cluster ID, or null before bootstrap. The ConfigMap keeps it in case the resource's status is lost.
    */
   readonly clusterID: string | null
+  /** Set if an operator of release 0.5 or earlier wrote the ConfigMap. */
+  readonly isOfOldRelease?: true
 }
 
 export type ObservedNetworkKey = {

@@ -130,6 +130,12 @@ const parseMajorMinorVersion = (text: string): MajorMinorVersion | null => {
  * This runs before the template is updated, because any recreated pod would use the new template.
  */
 export const waitIfVersionSkewTooLarge = (v: PlannerView): PlannerDecision | null => {
+  if (v.observed.bootstrapConfig?.isOfOldRelease)
+    return waitDecision(
+      'VersionSkew',
+      'a cluster of release 0.5 or earlier cannot be upgraded in place: reconciliation is suspended. ' +
+        'Restore a backup into a new cluster; see docs/kubernetes/upgrades.md',
+    )
   const to = parseMajorMinorVersion(v.spec.image.tag)
   const passed =
     v.observed.trackerCluster.metadata.annotations?.[USER_ACTION_ANNOTATIONS.allowVersionSkew] ===

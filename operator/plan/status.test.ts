@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ObservedCluster, ObservedService } from '../api/observed.ts'
+import { readBootstrapConfig } from '../resources/config.ts'
 import { CASE_START_EPOCH_MS, observedClusterFromCase, parseCaseLinesByKeyword } from './case-format.case.ts'
 import { planReconcile } from './plan.ts'
 
@@ -49,4 +50,17 @@ test('announce URLs come from public-url, or else from load balancers, node port
   assert.equal(urlsOf('hostNetwork=true', { type: 'ClusterIP' })?.[0], 'http://192.0.2.0:8168/announce')
   assert.equal(urlsOf('', { type: 'ClusterIP' }), undefined)
   assert.equal(urlsOf('', { type: 'LoadBalancer', nodePort: 30_001 }), undefined)
+})
+
+test('a cluster of release 0.5 is left unchanged, and Degraded gives the way forward', () => {
+  const configMap = {
+    apiVersion: 'v1',
+    kind: 'ConfigMap',
+    metadata: { name: 't-config' },
+    data: { birth: 'join' },
+  }
+  const observed = { ...observe('drift ConfigMap/t-config'), bootstrapConfig: readBootstrapConfig(configMap) }
+  const { step, conditions } = planReconcile(observed, CASE_START_EPOCH_MS)
+  assert.equal(step.kind, 'none')
+  assert.match(conditions.find(({ type }) => type === 'Degraded')!.message, /0\.5.*backup.*upgrades\.md/)
 })

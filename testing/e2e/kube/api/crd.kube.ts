@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
+import { runProgram } from '@skep/testing/harness/processes.ts'
 import { CHART_DIR, ROOT } from '../../../../tools/chart/generate.ts'
 import { renderChart } from '../../../../tools/chart/manifests.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
@@ -106,6 +107,33 @@ describe('a real API server', async () => {
       const done = await server.kubectl([...strict, '-f', '-'], text)
       assert.equal(done.code, 0, done.err)
       assert.doesNotMatch(done.err, /violate PodSecurity/)
+    }
+  })
+
+  test('the chart rejects an upgrade of a cluster of release 0.5', async () => {
+    await server.kubectl(['create', 'configmap', 'old-config', '--from-literal=birth=join'])
+    await server.kubectl(['create', 'configmap', 'new-config', '--from-literal=bootstrap=join'])
+    for (const helm of [server.tools.helm3, server.tools.helm4]) {
+      const upgrade = (name: string) =>
+        runProgram([
+          ...[
+            helm,
+            'template',
+            CHART_DIR,
+            '--is-upgrade',
+            '--dry-run=server',
+            '--kubeconfig',
+            server.kubeconfig,
+          ],
+          ...[
+            '--kube-version=1.35.0',
+            '--set',
+            `image.repository=registry.example/skep,cluster.name=${name}`,
+          ],
+        ])
+      const current = await upgrade('new')
+      assert.equal(current.code, 0, current.err)
+      assert.match((await upgrade('old')).err, /0\.5.*backup.*upgrades\.md/)
     }
   })
 
