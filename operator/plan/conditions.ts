@@ -48,6 +48,7 @@ export const computeClusterConditions = (
   settled: boolean,
   repeated: number,
 ): Condition[] => {
+  const spread = votersSpreadCondition(v)
   const all: Record<ConditionType, ConditionState | null> = {
     Ready: readyCondition(v),
     Progressing: settled
@@ -70,7 +71,7 @@ export const computeClusterConditions = (
     Stalled: stalledCondition(v, decision, settled, repeated),
     ClientIPPreserved: clientIPPreservedCondition(v),
     ServicesReady: servicesReadyCondition(v),
-    VotersSpread: votersSpreadCondition(v),
+    VotersSpread: spread && orProblemOfOtherShard(v, 'VotersSpread', spread),
     MulticastReady: multicastReadyCondition(v),
     CertificatesReady: certificatesReadyCondition(v),
   }

@@ -28,6 +28,7 @@ function shard(
   const conditions = [
     { type: 'Progressing', reason, message: reason },
     { type: 'Degraded', status: degraded ? 'True' : 'False', reason: 'QuorumLost', message: 'no quorum' },
+    { type: 'VotersSpread', status: degraded ? 'False' : 'True', reason: 'SharedNode', message: 'one node' },
   ]
   const metadata = { ...object.metadata, uid: `uid${id}`, generation: 1 }
   const status = { observedGeneration: 1, clusterID: `c${id}`, conditions }
@@ -121,6 +122,16 @@ test('shard 0 reports the problems of a shard with slots', () => {
       .message
   assert.equal(degradedOf('Active'), 'shard 1: no quorum')
   assert.equal(degradedOf('Standby'), 'no problems detected')
+})
+
+test('VotersSpread of shard 0 covers the other shards', () => {
+  const spreadWith = (other: ObservedShard) =>
+    plan(2, [other], ['Active']).conditions.find(({ type }) => type === 'VotersSpread')!
+  assert.equal(spreadWith(shard(1)).status, 'True')
+  assert.partialDeepStrictEqual(spreadWith(shard(1, { degraded: true })), {
+    status: 'False',
+    message: 'shard 1: one node',
+  })
 })
 
 test('read replicas join as learners, and are kept while there is no leader', () => {

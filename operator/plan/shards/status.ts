@@ -9,16 +9,17 @@ type ShardStatus = NonNullable<TrackerClusterStatus['shards']>[number]
 /** Returns shard 0's `own` condition, unless only another shard has this problem. */
 export const orProblemOfOtherShard = (
   v: PlannerView,
-  type: 'Degraded' | 'QuorumAtRisk',
+  type: 'Degraded' | 'QuorumAtRisk' | 'VotersSpread',
   own: ConditionState,
 ): ConditionState => {
-  if (own.status === 'True') return own
+  const bad = type === 'VotersSpread' ? 'False' : 'True'
+  if (own.status === bad) return own
   const { shards = [], list = null } = v.observed.sharding ?? {}
   for (const shard of shards) {
-    const found = shard.cluster.status?.conditions?.find((c) => c.type === type && c.status === 'True')
+    const found = shard.cluster.status?.conditions?.find((c) => c.type === type && c.status === bad)
     // A shard without slots affects no client, and looks unhealthy while it starts and stops.
     if (found !== undefined && (list === null || (listedShardOf(list, shard)?.slots ?? 0) > 0))
-      return { status: 'True', reason: found.reason, message: `shard ${shard.id}: ${found.message}` }
+      return { status: bad, reason: found.reason, message: `shard ${shard.id}: ${found.message}` }
   }
   return own
 }
