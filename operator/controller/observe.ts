@@ -40,7 +40,7 @@ import {
 } from './observe-objects.ts'
 import { observeShardClusters, observeSharding, withDrainingShards } from './observe-shards.ts'
 
-const SERVICE_NAME_LABEL = 'kubernetes.io/service-name'
+export const SERVICE_NAME_LABEL = 'kubernetes.io/service-name'
 
 export const observeCluster = async (
   context: ReconcileContext,

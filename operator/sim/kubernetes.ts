@@ -11,9 +11,11 @@ import {
   JOB_PURPOSE_LABEL,
   REPLICA_ORDINAL_LABEL,
 } from '../api/labels.ts'
-import { parseOrdinalSuffix, replicaClaimName, replicaPodName } from '../api/names.ts'
+import { parseOrdinalSuffix, replicaClaimName, replicaPodName, udpServiceName } from '../api/names.ts'
 import { formatRfc3339, nonCryptoHashHex } from '../api/units.ts'
+import { SERVICE_NAME_LABEL } from '../controller/observe.ts'
 import type { ApiServer, JsonObject, StoredObject } from './api-server.ts'
+import { isPodReady } from './invariants.ts'
 import type { RaftGroup, ReplicaProcess } from './raft-group.ts'
 
 type SimulatedNode = { isUp: boolean; failedAtMs: number }
@@ -62,6 +64,23 @@ export class SimulatedKubernetes {
       () => this.random.chance(0.3) && this.deleteOrphanedObjects(),
     ]
     for (const part of this.random.shuffle(parts)) part()
+    this.syncUdpEndpointSlice()
+  }
+
+  private syncUdpEndpointSlice(): void {
+    const name = udpServiceName('t')
+    const service = this.apiServer.get('Service', 'n', name)
+    if (service === null) {
+      this.apiServer.delete('EndpointSlice', 'n', name, {})
+      return
+    }
+    const slice = {
+      apiVersion: 'discovery.k8s.io/v1',
+      kind: 'EndpointSlice',
+      metadata: { name, namespace: 'n', labels: { ...service.metadata.labels, [SERVICE_NAME_LABEL]: name } },
+      endpoints: this.listReplicaPods().map((pod) => ({ conditions: { ready: isPodReady(pod) } })),
+    }
+    this.apiServer.serverSideApply(slice)
   }
 
   listReplicaPods(): StoredObject[] {
