@@ -81,6 +81,8 @@ test('reloads a file with several keys without a restart and keeps the keys if i
   assert.match(networkKeyFingerprint(old), /^[0-9a-f]{24}$/)
   writeFileSync(path, Array.from({ length: 9 }, (_, i) => `${i}`.repeat(32)).join('\n'))
   await assert.rejects(readNetworkKeys(path), /9 keys, but the limit is 8/)
+  writeFileSync(path, '\n \n')
+  await assert.rejects(readNetworkKeys(path), /has 0 characters/)
 })
 
 test('keeps all keys while the key file is being rewritten', async (t) => {
