@@ -45,7 +45,7 @@ groups:
           severity: warning
         annotations:
           summary: The certificate of {{ $labels.pod }} expires in {{ $value | humanizeDuration }}
-          description: The certificate has not been renewed. After it expires, clients that verify certificates cannot announce, and replicas that require mutual TLS cannot connect to each other.
+          description: The certificate has not been renewed. After it expires, clients that verify certificates cannot announce.
           runbook_url: RUNBOOKS#skepcertificateexpiring
       - alert: SkepCertificateUnusable
         expr: skep_tls_certificate_error == 1

@@ -46,10 +46,7 @@ const whyShardIsUnsettled = ({ metadata, status }: TrackerCluster): string | nul
   return progressing?.reason === 'Reconciled' ? null : (progressing?.message ?? 'it has no status yet')
 }
 
-/**
- * Passes a pause or a hibernation on to all shards at once. It also rejects a change of replica
- * TLS that would disconnect the shards that are updated first from the others.
- */
+/** Passes a pause or a hibernation on to all shards at once. */
 export const planShardLifecycle = (v: PlannerView): PlannerDecision | null => {
   const { metadata } = v.observed.trackerCluster
   const shards = v.observed.sharding?.shards ?? []
