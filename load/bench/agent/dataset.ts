@@ -155,7 +155,7 @@ async function addHosts(
 }
 
 async function addOriginAndNodes(bench: Bench) {
-  const [host, ...nodes] = await addHosts(bench, 1 + bench.parameter('agents', 16, 3))
+  const [host, ...nodes] = await addHosts(bench, 1 + bench.parameter('agents', 16, 4))
   const origin = await host!.inside(() => Origin.start(host!.address))
   bench.defer(() => origin.close())
   return { origin, nodes, content: randomBytes(bench.parameter('megabytes', 20, 3) * 1e6) }
