@@ -330,8 +330,10 @@ test('access lists support replace, add, remove and off, with revision and capac
 
 test('administrative changes are refused before bootstrap', async () => {
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(16 << 20, false), true))
-  const { credentials } = createClusterStateEditor(store, async () => 'committed')
+  const { credentials, restoreBackup } = createClusterStateEditor(store, () => assert.fail('proposed'))
   assert.equal((await credentials.rotatePasskeyKey()).kind, 'refused')
+  const upload = ReadableStream.from([{ replaceClusterId: '', chunk: new Uint8Array(), chunkCount: 0 }])
+  assert.equal((await restoreBackup(upload)).kind, 'refused')
 })
 
 test('concurrent administrative changes are applied one at a time', async () => {

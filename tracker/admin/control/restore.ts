@@ -100,6 +100,8 @@ class RestoreOperation {
     const { store } = this
     const leader = await this.leaderRedirectMessage()
     if (leader !== '') return { kind: 'refused', reason: leader }
+    // Bootstrap sets the hash key, so swarms that are stored before it could not be found.
+    if (store.clusterId === '') return { kind: 'refused', reason: 'the cluster is starting; try again' }
     if (replace !== '' && replace !== clusterIdOf(store))
       return {
         kind: 'invalid',
