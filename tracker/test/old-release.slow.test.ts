@@ -85,6 +85,7 @@ test('every command rejects a data directory of 0.5.0 and leaves it unchanged', 
     ['r1', 'start', '--agent=off', '--replicas=3', '--host=127.0.0.1'],
     ['', 'ctl', 'recover', '--force'],
     ['', 'ctl', 'snapshot', 'restore', unpackBackup(t, 'saved'), '--control-port=1'],
+    ['r1', 'ctl', 'snapshot', 'restore', unpackBackup(t, 'saved'), '--control-port=1'],
   ]) {
     const dataDir = createTempDir(t)
     mkdirSync(join(dataDir, folder!, 'replica/store'), { recursive: true })

@@ -3,7 +3,7 @@
 // The file must be intact, and a non-empty cluster is replaced only if its ID is confirmed.
 
 import { randomBytes } from 'node:crypto'
-import { existsSync, mkdirSync, readdirSync, statSync } from 'node:fs'
+import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { ExitError } from '@skep/runtime/command.ts'
 import { describeFileError } from '@skep/runtime/errors.ts'
@@ -25,6 +25,7 @@ import {
   snapshotChunksInBackup,
   verifyBackupFile,
 } from '../../replica/snapshot/backup-file.ts'
+import { prepareDataDir } from '../../replica-thread/data-dir.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import {
   loadTableFromChunks,
@@ -189,6 +190,7 @@ async function restoreAsNewCluster(
   file: string,
   { hasCredentials }: BackupHeader,
 ): Promise<void> {
+  prepareDataDir(config.dataDir)
   try {
     const done = await writeDataDirFromBackup(config, file)
     if (!hasCredentials) printToStderr(`warning: ${NO_CREDENTIALS_WARNING}`)
@@ -196,7 +198,7 @@ async function restoreAsNewCluster(
     else {
       print(`Created cluster ${done.clusterId} in ${config.dataDir} from ${file}.`)
       print(
-        `Start its first replica with --name ${done.name} and the same --data-dir. Other replicas join with empty data directories.`,
+        `Start its first replica with --name ${done.name} and the same --data-dir. To let other replicas join with empty data directories, add --initial-members ${done.name}=${advertisedReplicaAddressOf(config) ?? 'HOST:PORT'} and --network-key-file.`,
       )
     }
     return
@@ -216,7 +218,6 @@ async function writeDataDirFromBackup(
   file: string,
 ): Promise<{ clusterId: string; memberId: number; name: string }> {
   const { dataDir, name } = config
-  mkdirSync(dataDir, { recursive: true })
   const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
   const log = await openLog(levelDbDisk(join(dataDir, 'replica')), { group: 0 })
   try {
