@@ -115,7 +115,7 @@ test('a replica joins through a peers file, and one with the wrong key is reject
     ['r0', 1],
     ['r1', 7],
   ])
-  assert.match((await httpGet(http, announcePath(7001))).text, /8:interval/)
+  assert.match((await httpGet(http, announcePath(7001))).text, /^d8:complete/)
   outsider.child.kill('SIGTERM')
   assert.equal((await outsider.ended).code, 0)
 

@@ -100,7 +100,7 @@ const REQUEST_CASES: readonly (readonly [string, string, string, number, RegExp]
   ['an empty left', 'GET', `${minimalAnnounce}&left=`, 200, /8:completei0e.*10:incompletei1e/],
   ['a non-numeric left', 'GET', `${minimalAnnounce}&left=all`, 200, /8:completei0e.*10:incompletei1e/],
   ['no left', 'GET', minimalAnnounce, 200, /8:completei0e.*10:incompletei1e/],
-  ['port 0', 'GET', announceTarget(0, '&port=0'), 200, /8:intervali/],
+  ['port 0', 'GET', announceTarget(0, '&port=0'), 200, /^d8:complete/],
   ['an invalid port', 'GET', announceTarget(1, '&port=x'), 200, /failure reason.*port must be/],
   ['no query', 'GET', '/announce', 200, /failure reason.*info_hash is missing/],
   ['an empty query', 'GET', '/announce?', 200, /failure reason.*info_hash is missing/],

@@ -51,7 +51,7 @@ async function main(): Promise<void> {
         report.fingerprints[host] =
           (response.socket as TLSSocket).getPeerX509Certificate()?.fingerprint256 ?? ''
       const text = Buffer.concat(await response.toArray()).toString('latin1')
-      if (response.statusCode !== 200 || !text.includes('8:interval')) throw new Error(text.slice(0, 200))
+      if (response.statusCode !== 200 || !text.startsWith('d8:complete')) throw new Error(text.slice(0, 200))
       report.answered++
     } catch (error) {
       report.failed++

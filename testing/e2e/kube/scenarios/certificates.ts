@@ -118,14 +118,14 @@ const waitForNewCertificate = (context: ScenarioContext, users: HttpsUsers, befo
     return stale.length === 0 ? undefined : `${stale.join(', ')} still present the old certificate`
   })
 
-/** Returns true if the leader responds to an HTTP announce sent from `address` on external host 1. */
+/** Returns true if the leader accepts an HTTP announce sent from `address` on external host 1. */
 async function isAnnounceAnswered(context: ScenarioContext, address: string): Promise<boolean> {
   const { outside, env, nodeAddress } = context.target.lab!
   const url = `http://${nodeAddress(await getPodNode(context, await getLeaderPod(context)))}:${HTTP_PORT}/announce`
   const query = `info_hash=${'a'.repeat(20)}&peer_id=${'b'.repeat(20)}&port=6881&left=1&compact=1`
   const curl = ['curl', '--silent', '--max-time', '5', '--interface', address, `${url}?${query}`]
   const { out } = await runProgram([...outside, ...curl], { env })
-  return out.includes('8:interval')
+  return out.startsWith('d8:complete')
 }
 
 export const deniedScenario: Scenario = {
