@@ -21,14 +21,13 @@ export const MAX_HYBRID_PAIRS_PER_CHANGE = 1000
 const INFO_HASH_BYTES = 20
 const CURSOR_PATTERN = /^([\da-f]{8})-([\da-f]{1,13})-([\da-f]{1,8})$/
 
-/** Returns the handlers. `editor` throws the client-facing error if the replica is not a member yet. */
+/** Returns the handlers. Both arguments throw the client-facing error if the replica is not a member yet. */
 export function accountingHandlers(
   editor: () => TableEditor,
   allShards: () => ShardAccounting,
 ): Pick<ServiceImpl<typeof Cluster>, 'readTransfers' | 'changeHybridPairs'> {
   return {
     async readTransfers({ cursor, pageSize }) {
-      editor()
       const limit = Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE)
       const { transfers, nextCursor } = await allShards().readTransfers(cursor, limit)
       return {

@@ -158,6 +158,7 @@ export class TestNode {
       deadAfterSilenceMs: 1000,
       maxVoters: cluster.maxVoters,
       autoPromoteLearners: cluster.autoPromoteLearners,
+      desiredNumbers: new Map(),
     }
   }
 

@@ -52,7 +52,7 @@ export const numberForNewMember = (
  */
 export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => {
   const { members } = v.directory
-  const next = resolveNumberRequests(v, v.desiredNumbers ?? new Map())
+  const next = resolveNumberRequests(v)
   const updated = members.flatMap((m): Member[] => {
     const number = next.get(m.id)!
     return number === (m.number ?? numberFromName(m.name)) || number === 0 ? [] : [{ ...m, number }]
@@ -77,14 +77,11 @@ export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => 
 }
 
 /** Returns each member's number after resolving all requests. Two members may swap numbers. */
-const resolveNumberRequests = (
-  v: ClusterView,
-  desiredNumbers: ReadonlyMap<number, number>,
-): ReadonlyMap<number, number> => {
+const resolveNumberRequests = (v: ClusterView): ReadonlyMap<number, number> => {
   const members = [...v.directory.members].sort(compareNamesNaturally)
   const now = memberNumbersOf(members)
   const next = new Map(
-    members.map((m) => [m.id, (isAlive(v, m.id) && desiredNumbers.get(m.id)) || now.get(m.id)!]),
+    members.map((m) => [m.id, (isAlive(v, m.id) && v.desiredNumbers.get(m.id)) || now.get(m.id)!]),
   )
   const stays = (m: Member): boolean => next.get(m.id) === now.get(m.id)
   const rivals = (m: Member): Member[] =>

@@ -42,7 +42,7 @@ export type ClusterView = {
   /** Members that advertise an address other than the one in the directory. */
   readonly changedMemberAddresses?: readonly { readonly id: number; readonly address: string }[]
   /** Requested member numbers (`--id`) by ID. */
-  readonly desiredNumbers?: ReadonlyMap<number, number>
+  readonly desiredNumbers: ReadonlyMap<number, number>
   /** Returns the host:port of a member's control API, or '' if it is unknown. */
   readonly controlAddressOf?: (id: number) => string
 }

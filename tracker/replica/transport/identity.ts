@@ -7,5 +7,5 @@ export const IDENTITY_QUERY: Uint8Array = new TextEncoder().encode('{"kind":"ide
 
 export const isIdentityQuery = (query: Uint8Array): boolean => Buffer.compare(query, IDENTITY_QUERY) === 0
 
-export const identityResponse = ({ clusterId, id, name, maxClusterVersion }: LocalIdentity): Uint8Array =>
-  new TextEncoder().encode(JSON.stringify({ clusterId, id, name, maxClusterVersion }))
+export const identityResponse = ({ clusterId, id, name }: LocalIdentity): Uint8Array =>
+  new TextEncoder().encode(JSON.stringify({ clusterId, id, name }))
