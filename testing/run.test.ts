@@ -65,6 +65,16 @@ test('prints only failures and totals, unless --verbose is given', () => {
   assert.match(runSource("import 'not-installed'").stdout, /Cannot find package 'not-installed'/)
 })
 
+test('prints the output of a failed test in the shared process', () => {
+  const shared = mkdtempSync(join(folder, 'shared-'))
+  writeFileSync(join(shared, 'a.test.ts'), PASSING_TEST)
+  writeFileSync(
+    join(shared, 'b.test.ts'),
+    `${PASSING_TEST}; test('b', () => { console.log('clue'); throw 1 })`,
+  )
+  assert.match(runPath(shared).stdout, /clue.*✖ b/s)
+})
+
 test('prints its help for --help and for an unknown option', () => {
   assert.match(runPath('--help').stdout, /^Usage: npm test/)
   const { status, stderr } = runPath('--fast')

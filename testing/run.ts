@@ -45,12 +45,14 @@ const testFilesIn = (folder: string, slow: boolean): string[] =>
 /** Passes on only the failures, each after what its process has printed. Shows progress on a terminal. */
 async function* onlyFailures(source: AsyncIterable<TestEvent>): AsyncIterable<TestEvent> {
   const outputByFile = new Map<string, TestEvent[]>()
-  const outputOf = (file = ''): TestEvent[] => outputByFile.getOrInsert(resolve(ROOT, file), [])
+  // `entryFile` identifies the process. `file` can be any module in it that defines a test.
+  const outputOf = (data: { entryFile?: string; file?: string }): TestEvent[] =>
+    outputByFile.getOrInsert(resolve(ROOT, data.entryFile ?? data.file ?? ''), [])
   for await (const event of source) {
     const { type, data } = event
     if (type === 'test:stdout' || type === 'test:stderr' || type === 'test:diagnostic')
-      outputOf(data.file).push(event)
-    else if (type === 'test:fail') yield* [...outputOf(data.file).splice(0), event]
+      outputOf(data).push(event)
+    else if (type === 'test:fail') yield* [...outputOf(data).splice(0), event]
     if (process.stdout.isTTY) print(`${totals.passed} passed, ${totals.failed} failed\r`)
   }
 }
