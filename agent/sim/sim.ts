@@ -1,8 +1,7 @@
 // Command line of the agent simulator. It runs one swarm per seed, continues after failures and prints a
-// command to reproduce each. It also measures the CPU and memory cost per block.
+// command to reproduce each.
 
 import { parseArgs } from 'node:util'
-import { measureCostPerBlock } from './speed.ts'
 import { DEFAULT_SWARM_OPTIONS, type SwarmOptions, type SwarmOutcome, SwarmSimulation } from './swarm.ts'
 
 const USAGE = `npm run sim -- agent [--seeds 3] [--from 1] [--agents 200] [--pieces 512] [--liars 0]\n\n--seeds N    number of swarms to simulate\n--from N     first random seed\n--agents N   agents per swarm; some crash and restart, and some leave when complete\n--pieces N   number of 64 KiB pieces\n--liars N    number of agents that send corrupt blocks\n--in-order   all agents download sequentially; the run is expected to fail\n--stays      the seeder does not leave\n--trace      print why each connection closed\n`
@@ -62,13 +61,6 @@ function main(): number {
     const order = `${overrides.downloadsSequentially ? ' --in-order' : ''}${overrides.seederNeverLeaves ? ' --stays' : ''}`
     print(
       `        npm run sim -- agent --seeds 1 --from ${randomSeed} --agents ${agents} --pieces ${pieces} --liars ${corrupters}${order} --trace`,
-    )
-  }
-  for (const peers of [1, 200]) {
-    measureCostPerBlock(peers, 1024)
-    const { nanosecondsPerBlock, allocatedBytesPerBlock } = measureCostPerBlock(peers, 16_384)
-    print(
-      `scheduling a block takes ${nanosecondsPerBlock.toFixed(0)} ns and allocates ${allocatedBytesPerBlock.toFixed(0)} bytes, with ${peers} peers`,
     )
   }
   print(`agent sim: ${seeds - failed} passed, ${failed} failed`)

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
+import { allocatedBytesPerBlock } from './allocations.ts'
 import type { SimulatedAgentOptions } from './member.ts'
-import { measureCostPerBlock } from './speed.ts'
 import { DEFAULT_SWARM_OPTIONS, SwarmSimulation } from './swarm.ts'
 import { SimulatedPeerNetwork } from './world.ts'
 
@@ -77,8 +77,6 @@ test('the simulation detects that sequential downloading leaves too few copies w
 
 test('the torrent state machine allocates less than 64 bytes per downloaded block', () => {
   // Take the lowest of five runs, because V8 allocates numbers on the heap until it has optimized the code.
-  const bytes = Math.min(
-    ...Array.from({ length: 5 }, () => measureCostPerBlock(20, 1024).allocatedBytesPerBlock),
-  )
+  const bytes = Math.min(...Array.from({ length: 5 }, () => allocatedBytesPerBlock(20, 1024)))
   assert.ok(bytes < 64, `${bytes} bytes`)
 })

@@ -1,5 +1,5 @@
-// Microbenchmark of the torrent state machine: nanoseconds and bytes allocated per block. Requests are
-// fulfilled in order, without sockets, disk or hashing. Results are meaningful only on an idle machine.
+// Measures the memory that the torrent state machine allocates per block. Requests are fulfilled in order,
+// without sockets, disk or hashing.
 
 import { getHeapStatistics } from 'node:v8'
 import { Random } from '@skep/testing/sim/random.ts'
@@ -14,10 +14,8 @@ const PIECE_BUFFER_COUNT = 64
 /** Capacity of the ring of outstanding requests. */
 const REQUEST_RING_CAPACITY = 1 << 18
 
-export type BlockCost = { readonly nanosecondsPerBlock: number; readonly allocatedBytesPerBlock: number }
-
-/** Downloads `pieces` pieces from `peers` seeders and returns the average cost per block. */
-export function measureCostPerBlock(peers: number, pieces: number): BlockCost {
+/** Downloads `pieces` pieces from `peers` seeders and returns the average bytes allocated per block. */
+export function allocatedBytesPerBlock(peers: number, pieces: number): number {
   const random = new Random(1)
   const ring = new Uint32Array(4 * REQUEST_RING_CAPACITY)
   let [head, tail] = [0, 0]
@@ -61,7 +59,6 @@ export function measureCostPerBlock(peers: number, pieces: number): BlockCost {
   const block: TorrentEvent = { kind: 'block', peer: 0, piece: 0, begin: 0, length: 0 }
   const verified = { kind: 'verified' as const, piece: 0, ok: true, hashes: null }
   const before = totalAllocatedBytes()
-  const startedAt = performance.now()
   let blocks = 0
   while (tail < head) {
     const at = 4 * (tail++ & (REQUEST_RING_CAPACITY - 1))
@@ -78,12 +75,11 @@ export function measureCostPerBlock(peers: number, pieces: number): BlockCost {
       dispatch(verified)
     }
   }
-  const nanosecondsPerBlock = ((performance.now() - startedAt) * 1e6) / blocks
   if (!t.hasAllWantedPieces) throw new Error(`${t.picker.missingWantedCount} pieces are missing`)
-  return { nanosecondsPerBlock, allocatedBytesPerBlock: (totalAllocatedBytes() - before) / blocks }
+  return (totalAllocatedBytes() - before) / blocks
 }
 
-/** Effects that the benchmark ignores. */
+/** Effects that the measurement ignores. */
 const IGNORED_EFFECTS: readonly (keyof TorrentEffects)[] = [
   'sendChoke',
   'sendUnchoke',
