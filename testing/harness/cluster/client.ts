@@ -100,7 +100,7 @@ export class ClusterClient {
    * entry, and the response then arrives without address translation.
    */
   private readonly isIgnoredSource: (address: string) => boolean
-  /** Called once per request, on its response or on its timeout (`answeredMs` is then undefined). */
+  /** Called once per request, on its response or on its timeout (`respondedMs` is then undefined). */
   onOutcome: (done: RequestOutcome) => void = () => {}
 
   constructor(history: History, seed: number, stray: (address: string) => boolean = () => false) {

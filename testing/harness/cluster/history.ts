@@ -82,8 +82,8 @@ export class History {
 
   /**
    * `boundMs` is the staleness bound: the maximum age of the state from which a replica may respond. Without
-   * `giveUpAfterMs`, an unanswered request may take effect at any later time. Omit it for networks that
-   * can delay a request on its way to a replica.
+   * `giveUpAfterMs`, an unanswered request may take effect at any later time. Omit it for networks that can
+   * delay a request on its way to a replica.
    */
   constructor(torrents: number, boundMs: number, giveUpAfterMs = Infinity) {
     this.giveUpAfterMs = giveUpAfterMs

@@ -1,5 +1,5 @@
 // Prepares the data directory at startup: restricts its permissions, loads the network key and collects
-// warnings about weak keys. The checks are in keys/data-dir.ts and keys/network-key.ts.
+// warnings about weak keys. The checks are in replica-thread/data-dir.ts and admin/keys/network-key.ts.
 
 import type { Logger } from '@skep/runtime/log.ts'
 import { keyWarnings } from '../../admin/keys/key-warnings.ts'
