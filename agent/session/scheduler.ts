@@ -32,10 +32,11 @@ export class TorrentScheduler {
     const nowMs = context.now()
     const dhtNodes = context.dht?.countGoodNodes() ?? null
     for (const entry of torrents.values()) {
-      entry.tick(nowMs, this.isDiscoverable(entry.toStatusRow(), dhtNodes))
+      const isDiscoverable = this.isDiscoverable(entry.toStatusRow(), dhtNodes)
+      entry.tick(nowMs, isDiscoverable)
       const row = entry.toStatusRow()
       context.hooks.reportProblem(entry, row.problem, nowMs)
-      if (entry.record.datasetRole === null) this.applySeedingRules(entry, row, nowMs)
+      if (entry.record.datasetRole === null) this.applySeedingRules(entry, row, isDiscoverable, nowMs)
     }
     this.applyQueue()
   }
@@ -50,7 +51,12 @@ export class TorrentScheduler {
     return row.tracker === null && (row.private || this.session.context.extraTrackerUrls.length === 0)
   }
 
-  private applySeedingRules(entry: TorrentHandle, row: TorrentRow, nowMs: number): void {
+  private applySeedingRules(
+    entry: TorrentHandle,
+    row: TorrentRow,
+    isDiscoverable: boolean,
+    nowMs: number,
+  ): void {
     const { seedingGoal, slowSeeding } = this.session.settingsStore.settings
     const goal = effectiveGoal(seedingGoal, row.goal)
     const isReached =
@@ -62,6 +68,8 @@ export class TorrentScheduler {
       !entry.hasWorkAfterDownload &&
       // After a failed hook, the files may not have been copied elsewhere yet.
       !(entry.record.completionHookDue && goal.action.startsWith('remove')) &&
+      // During an outage, nothing shows whether these files are the swarm's only copy.
+      (isDiscoverable || goal.action !== 'remove-data') &&
       !mayBeOnlySeed(entry.trackerStatuses())
     const isSlowed = isReached && goal.action === 'slow'
     const limit = slowSeedingLimit(slowSeeding, row)

@@ -137,8 +137,13 @@ describe('seeding goals', CONCURRENT_TEST_OPTIONS, () => {
     ['the bound interface is down', { bindInterface: 'missing0' }, { idleSeconds: 1, ratio: 0 }],
     ['no tracker responds', { trackers: ['http://127.0.0.1:9/announce'] }, { idleSeconds: 1 }],
     ['no DHT node responds', { dht: 'on', dhtBootstrap: ['127.0.0.1:9'] }, { idleSeconds: 1 }],
+    [
+      'the proxy is down',
+      { proxy: 'socks5://127.0.0.1:9', trackers: ['http://tracker.example/announce'] },
+      { seedingSeconds: 1, action: 'remove-data' },
+    ],
   ] as const)
-    test(`a torrent is not removed as idle while ${outage}`, {
+    test(`a torrent is not removed while ${outage}`, {
       skip: 'bindInterface' in config && process.platform !== 'linux' && 'linux: needs --bind-interface',
     }, async (t) => {
       const [f, torrent, stalled] = [
@@ -148,7 +153,7 @@ describe('seeding goals', CONCURRENT_TEST_OPTIONS, () => {
       ]
       f.writeFiles(fileContentsByPath(torrent))
       await f.restartAgent(config)
-      await f.addAndCheck(torrent, { goal: { ...goal, action: 'remove' } })
+      await f.addAndCheck(torrent, { goal: { action: 'remove', ...goal } })
       // A stalled download shows that the scheduler has run for longer than the idle limit.
       await f.client.request({ command: 'settings', queue: { ...QUEUE, stalledAfterSeconds: 2 } })
       await f.addAndCheck(stalled)
