@@ -85,7 +85,7 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
 
     const boundary = directoryBoundaryOf(context)
     const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
-    const settingsStore = await SettingsStore.load(config, options.log)
+    const settingsStore = await SettingsStore.load(config, allowedPaths, options.log)
     const { listenPort, dht, encryption } = settingsStore.settings
     const shared = await openSharedServices(
       { ...context, config: { ...config, listenPort, dht, encryption } },

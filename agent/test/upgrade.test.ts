@@ -57,6 +57,25 @@ describe('a data directory of version 0.5.0', CONCURRENT_TEST_OPTIONS, () => {
     f.assertExactFiles(USER_FILES)
   })
 
+  test('spells its resolved directories through a --download-dir that is a symbolic link', async (t) => {
+    const f = await restore(t, (text) =>
+      text.replace(
+        '"categories":[]',
+        '"categories":[{"name":"tv","folder":"/srv/skep/files/tv"}],"incompleteDir":"/srv/skep/files/new"',
+      ),
+    )
+    const downloadDir = join(f.baseDir, 'link')
+    fs.symlinkSync(f.downloadPath(''), downloadDir)
+    await f.restartAgent({ downloadDir })
+    await f.client.request({ command: 'save-category', name: 'real', folder: f.downloadPath('real') })
+    await f.restartAgent({ downloadDir })
+    assert.deepEqual((await f.client.request({ command: 'list' })).agent.categories, [
+      { name: 'real', folder: f.downloadPath('real') },
+      { name: 'tv', folder: join(downloadDir, 'tv') },
+    ])
+    assert.equal((await f.client.request({ command: 'settings' })).incompleteDir, join(downloadDir, 'new'))
+  })
+
   test('keeps a file whose owner 0.5.0 had not determined', async (t) => {
     const f = await restore(t, (text) =>
       text.replace('renamed.flac","role":"created', 'renamed.flac","role":"legacy'),

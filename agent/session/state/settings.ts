@@ -9,6 +9,7 @@ import { categoryNameSchema, settingsFields } from '@skep/wire/agent/control-fie
 import * as v from 'valibot'
 import { limitConcurrency } from '../../network/concurrency.ts'
 import { readFileIfExists } from '../../storage/fs/state-files.ts'
+import type { AllowedPaths } from './allowed-paths.ts'
 import { CommandError } from './command-error.ts'
 import { writeStateFile } from './state-store.ts'
 
@@ -27,6 +28,7 @@ type StartupOptions = Pick<Settings, (typeof OPTION_SETTINGS)[number]> & {
 export type SettingsUpdate = { readonly [K in keyof Settings]?: Settings[K] | undefined }
 
 const SettingsFile = v.object({
+  format: v.optional(v.literal(1)),
   ...v.partial(v.object(settingsFields)).entries,
   categories: v.optional(v.array(v.object({ name: categoryNameSchema, folder: v.nullable(v.string()) })), []),
   /** The values of the startup options when the file was written. */
@@ -62,14 +64,25 @@ export class SettingsStore {
   }
 
   /** Rejects with a `UsageError` if the file is invalid. */
-  static async load(options: StartupOptions, log: Logger): Promise<SettingsStore> {
+  static async load(
+    options: StartupOptions,
+    allowedPaths: AllowedPaths,
+    log: Logger,
+  ): Promise<SettingsStore> {
     const store = new SettingsStore(options)
     const text = await readFileIfExists(store.path)
     if (text === null) return store
     const read = v.safeParse(v.pipe(v.string(), v.parseJson(), SettingsFile), String(text))
     if (!read.success)
       throw new UsageError(`cannot read ${store.path}: ${read.issues[0].message}; fix it or delete it`)
-    const { categories, options: earlierOptions, ...overrides } = read.output
+    const { format, categories, options: earlierOptions, ...overrides } = read.output
+    if (format === undefined) {
+      // Version 0.5.0 stored these directories with their symbolic links resolved.
+      await allowedPaths.resolveGivenDirs([])
+      for (const category of categories) category.folder &&= allowedPaths.asGiven(category.folder, [])
+      overrides.downloadDir &&= allowedPaths.asGiven(overrides.downloadDir, [])
+      overrides.incompleteDir &&= allowedPaths.asGiven(overrides.incompleteDir, [])
+    }
     const saved = OPTION_SETTINGS.filter((name) => name in overrides)
     const outdated = saved.filter((name) => earlierOptions[name] !== store.defaults[name])
     for (const name of outdated) delete overrides[name]
@@ -125,7 +138,10 @@ export class SettingsStore {
   private save(): Promise<void> {
     const options = Object.fromEntries(OPTION_SETTINGS.map((name) => [name, this.defaults[name]]))
     return this.oneAtATime(() =>
-      writeStateFile(this.path, JSON.stringify({ ...this.overrides, categories: this.categories, options })),
+      writeStateFile(
+        this.path,
+        JSON.stringify({ format: 1, ...this.overrides, categories: this.categories, options }),
+      ),
     )
   }
 }
