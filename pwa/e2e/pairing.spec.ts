@@ -107,6 +107,11 @@ test("plays another agent's media and shows its cluster, and forgets it after a 
   const [device] = JSON.parse(await work.run('devices', '--json')) as { name: string }[]
   await work.run('devices', 'revoke', device!.name)
   await expect(page.getByText('This device was revoked')).toBeVisible()
+  // The form pairs with `work`, so it must not offer the unused code of a link to `home`.
+  await page.route(`${home.origin}/pair`, (route) => route.fulfill({ contentType: 'text/html' }))
+  await page.goto('about:blank')
+  await page.goto(JSON.parse(await home.run('pair', '--json')).address)
+  await expect(page.getByLabel('Pairing code')).toHaveValue('')
   await Promise.all([page.waitForEvent('load'), page.getByRole('button', { name: 'Show: home' }).click()])
   await page.getByRole('link', { name: 'Settings' }).click()
   await page.getByRole('button', { name: 'Remove: work' }).click()

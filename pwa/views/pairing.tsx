@@ -12,8 +12,11 @@ const TOKEN_PATTERN = /^[\w-]{32,}$/
 
 export function Pairing() {
   const t = lazyMessages.value
+  // The code of a link belongs to the agent that serves the web UI, and must not reach another one.
   const [entered, setEntered] = useState(
-    pairingError.value === t.pairingErrors.unreachable ? lastLinkCode : '',
+    pairingError.value === t.pairingErrors.unreachable && agentOrigin() === location.origin
+      ? lastLinkCode
+      : '',
   )
   const current = currentPairedAgent.value
   const submit = async (event: Event): Promise<void> => {
