@@ -6,12 +6,7 @@
 import type { Agent } from 'node:http'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
-import {
-  announceQuery,
-  decodeAnnounceReply,
-  externalIpText,
-  REPLY_LIMITS,
-} from '@skep/wire/tracker/http-tracker.ts'
+import { announceQuery, decodeAnnounceReply, REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
 import { applyTrackerRecord } from '@skep/wire/tracker/tracker-records.ts'
 import {
   EVENT_COMPLETED,
@@ -74,7 +69,6 @@ export type AnnounceParams = {
   readonly trackerIds: Map<string, string>
   readonly signal: AbortSignal
   onPeers(peers: readonly Peer[]): void
-  onExternalAddress(address: string): void
   /**
    * Called for each UDP or HTTP request. `ended` resolves when it ends, possibly after `announce` returns.
    */
@@ -301,7 +295,7 @@ async function announceHttp(
   })
 }
 
-type HttpReplyContext = Pick<AnnounceParams, 'event' | 'onPeers' | 'onExternalAddress'> & {
+type HttpReplyContext = Pick<AnnounceParams, 'event' | 'onPeers'> & {
   /** The `ADDRESS:PORT` of the tracker that responded. */
   readonly trackerEndpoint: string
   /** True if the user has specified this tracker. */
@@ -334,8 +328,6 @@ export function interpretHttpResponse(
   if (reply.kind === 'malformed')
     return { kind: 'refused', reason: `invalid tracker response: ${reply.reason}`, retryAfterSeconds: null }
   if (reply.trackerId !== undefined) params.onTrackerId(reply.trackerId)
-  const external = reply.externalIp === undefined ? null : externalIpText(reply.externalIp)
-  if (external !== null) params.onExternalAddress(external)
   return {
     kind: 'success',
     intervalSeconds: reply.intervalSeconds,

@@ -44,7 +44,6 @@ const HTTP_AGENT_OPTIONS = {
   maxSockets: MAX_SOCKETS_PER_TRACKER,
   timeout: SOCKET_IDLE_TIMEOUT_MS,
 }
-const MAX_EXTERNAL_ADDRESSES = 8
 /**
  * A tracker that takes longer than this is marked unresponsive, so that other torrents do not wait for it.
  */
@@ -117,8 +116,6 @@ export type TrackerClient = {
     urls: readonly string[],
     onView: (view: TrackerStatus) => void,
   ): () => void
-  /** Returns our external addresses as reported by trackers (BEP 24), newest last. */
-  externalAddresses(): readonly string[]
   /** Sends `stopped` for every torrent and shuts down. Takes at most a few seconds. */
   stop(): Promise<void>
 }
@@ -130,7 +127,6 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   const bep34Records = network.isDirect ? new Bep34RecordCache(options.nameServers) : null
   const udpClient = openUdpTrackerClient(trackerHosts, network)
   const clock = { now: () => performance.now(), after: (ms: number, run: () => void) => setTimeout(run, ms) }
-  const external = new Set<string>()
   const context: AnnouncerContext = {
     signer: null,
     ...options,
@@ -141,11 +137,6 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     peerNameResolver: new PeerHostNameResolver(createDnsCache({ lookup: network.lookup })),
     pacer: new AnnouncePacer(clock),
     stoppingSessions: new StoppingSessions(),
-    onExternalAddress(address) {
-      external.delete(address)
-      external.add(address)
-      if (external.size > MAX_EXTERNAL_ADDRESSES) external.delete(external.values().next().value!)
-    },
   }
   const torrents = new Set<TorrentAnnouncer>()
   const scrapes = new PausedTorrentScraper(context)
@@ -172,7 +163,6 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
           ...counts,
         }),
       ),
-    externalAddresses: () => [...external],
     async stop() {
       scrapes.stop()
       for (const stopWatching of stopWatchers) stopWatching()
@@ -192,7 +182,6 @@ type AnnouncerContext = AnnounceContext & {
   readonly pacer: AnnouncePacer
   readonly stoppingSessions: StoppingSessions
   getListenPort(): number
-  onExternalAddress(address: string): void
 }
 
 /** One announce to one tracker. It consists of a request for each info-hash and address family. */
@@ -496,7 +485,6 @@ export class TorrentAnnouncer {
       private: this.options.private,
       numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, stats.peersWanted),
       onPeers: (peers) => this.phase === 'running' && onPeers(peers),
-      onExternalAddress: context.onExternalAddress,
       onRequestSent: (request) => requests.push(request),
     })
     const allRequestsEnded = reply.then(async ({ kind }) => {

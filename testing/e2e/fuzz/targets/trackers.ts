@@ -79,7 +79,6 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
       event: '' as const,
       trackerEndpoint: '',
       onPeers: () => {},
-      onExternalAddress: () => {},
       onTrackerId: () => {},
       resolvePeerHostNames: () => 0,
     }
