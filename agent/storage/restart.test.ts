@@ -23,7 +23,7 @@ import { BLOCK_BYTES, deliverBlockToStore, readConcatenatedFiles } from './sim/t
 
 test('after a clean shutdown, rehashes nothing and keeps the blocks of partial pieces', async () => {
   const paths = newStoragePaths()
-  const first = await openTestStore(paths, { callerData: () => ({ uploaded: 7 }) })
+  const first = await openTestStore(paths)
   await downloadPieces(first, integerRange(0, 12))
   await deliverBlockToStore(
     first.disk,
@@ -37,7 +37,6 @@ test('after a clean shutdown, rehashes nothing and keeps the blocks of partial p
   assert.equal(second.piecesHashedOnOpen, 0)
   assert.deepEqual(verifiedPieces(second), integerRange(0, 12))
   assert.deepEqual([...second.store.partial], [[13, Uint8Array.of(0b0100_0000)]])
-  assert.deepEqual(second.store.callerData, { uploaded: 7 })
   for (const begin of [0, 2 * BLOCK_BYTES, 3 * BLOCK_BYTES])
     await deliverBlockToStore(
       second.disk,
@@ -53,11 +52,10 @@ test('after a clean shutdown, rehashes nothing and keeps the blocks of partial p
 
 test('the resume data save timer does not trigger another save once the store is closing', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
-  let onSave = (): void => {}
-  const opened = await openTestStore(newStoragePaths(), { callerData: () => onSave() ?? null })
+  const opened = await openTestStore(newStoragePaths())
   await downloadPieces(opened, [0])
-  const saves = t.mock.fn(() => t.mock.timers.tick(60_000))
-  onSave = saves
+  const saves = t.mock.fn(async () => t.mock.timers.tick(60_000))
+  Object.assign(opened.store, { resumeWriter: saves })
   await closeTestStore(opened)
   // Save once more: saves are queued, so this also waits for any save that the timer has started.
   await opened.store.saveResumeData()

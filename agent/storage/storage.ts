@@ -54,22 +54,20 @@ export type StoreEvents = {
 class StoreClosedError extends Error {}
 
 /** The state found when the storage was opened, and the piece verifier. */
-export type InitialStoreState = Pick<ResumeData, 'have' | 'partial' | 'unverifiedFiles' | 'extra'> & {
+export type InitialStoreState = Pick<ResumeData, 'have' | 'partial' | 'unverifiedFiles'> & {
   readonly verifier: PieceVerifier
   /** Bitfield of the pieces that were hashed while opening, high bit first. */
   readonly newlyVerified: Uint8Array
 }
 
-/** Persists the resume data. At each save, a callback supplies the caller's own JSON to store with it. */
-export type ResumeWriter = { readonly callerData: () => unknown; write(state: ResumeData): Promise<void> }
+/** Persists the resume data. */
+export type ResumeWriter = (state: ResumeData) => Promise<void>
 
 export class TorrentStore implements MemoryConsumer {
   /** Bitfield of the verified pieces on disk, high bit first (BEP 3). */
   readonly have: Uint8Array
   /** For each partial piece from a previous run, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
-  /** The caller's own JSON that was stored with the resume data. */
-  readonly callerData: unknown
   readonly pieceLengthBytes: number
   private readonly disk: SharedDiskResources
   private readonly events: StoreEvents
@@ -100,7 +98,6 @@ export class TorrentStore implements MemoryConsumer {
     fileSet.fileGuard.ledger.verifiedBitfield = found.have
     this.hashedSinceOpen = found.newlyVerified
     this.partial = found.partial
-    this.callerData = found.extra
     this.missingPieceCount = contents.piecesCount - countSetBits(found.have)
     this.disk = disk
     this.events = events
@@ -393,14 +390,7 @@ export class TorrentStore implements MemoryConsumer {
     }
     if (fileSet.recentlyWrittenFiles.size > 0) this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
     await fileGuard.ledger.writeAndFsyncChanges()
-    await this.resumeWriter.write({
-      have,
-      partial,
-      fileStats,
-      skippedFiles,
-      unverifiedFiles,
-      extra: this.resumeWriter.callerData(),
-    })
+    await this.resumeWriter({ have, partial, fileStats, skippedFiles, unverifiedFiles })
   }
 }
 

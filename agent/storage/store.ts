@@ -38,11 +38,7 @@ export type TorrentFilesOptions = {
   readonly signal?: AbortSignal
 }
 
-export type StoreOptions = TorrentFilesOptions &
-  PrepareFilesOptions & {
-    /** Returns JSON to store with the resume data. The store provides it again when it is next opened. */
-    readonly callerData?: () => unknown
-  }
+export type StoreOptions = TorrentFilesOptions & PrepareFilesOptions
 
 /**
  * Rethrows an error unless it is due to a read-only location, where a torrent can be seeded without creating
@@ -103,7 +99,6 @@ async function openStoreAwaitingV2Hashes(
     newlyVerified: none(),
     partial: new Map(),
     unverifiedFiles: new Set<number>(),
-    extra: null,
     verifier,
   }
   events.onDiskError('waiting for peers to send the piece hashes that are needed to check the existing files')
@@ -156,13 +151,9 @@ export async function openStore(
     partial,
     newlyVerified,
     unverifiedFiles,
-    extra: resumeData?.extra,
     verifier,
   }
-  const resumeWriter =
-    options.resumeDataPath === undefined
-      ? null
-      : { callerData: options.callerData ?? (() => null), write: data.saveResumeData }
+  const resumeWriter = options.resumeDataPath === undefined ? null : data.saveResumeData
   const store = new TorrentStore(files, found, disk, events, resumeWriter)
   const isCurrent =
     resumeData !== null &&

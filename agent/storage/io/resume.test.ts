@@ -14,7 +14,6 @@ const SAMPLE_RESUME_DATA: ResumeData = {
   fileStats: [sampleFileStat, null, { ...sampleFileStat, inode: 1n, hardLinkCount: 1n }, null],
   skippedFiles: new Set([1]),
   unverifiedFiles: new Set([0]),
-  extra: { any: ['json', 1] },
 }
 
 test('round-trips resume data', () => {

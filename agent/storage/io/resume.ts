@@ -4,7 +4,7 @@
 // offset  bytes
 //  0       8     "skepres1"
 //  8       4     CRC-32 of the rest
-// 12             bencoded dictionary: torrent, have, partial, stats, links, skipped, unverified, extra
+// 12             bencoded dictionary: torrent, have, partial, stats, links, skipped, unverified
 
 import { crc32 } from 'node:zlib'
 import { type Bencode, decode, type Encodable, encode } from '../../../lib/wire/bittorrent/bencode.ts'
@@ -18,7 +18,7 @@ export type ResumeData = {
   /** For each partial piece, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
   /**
-   * The size, timestats and inode of each file, with the parts file last. Null if the file was missing or
+   * The size, timestamps and inode of each file, with the parts file last. Null if the file was missing or
    * must be hashed.
    */
   readonly fileStats: readonly (FileStatSnapshot | null)[]
@@ -26,8 +26,6 @@ export type ResumeData = {
   readonly skippedFiles: ReadonlySet<number>
   /** Completely downloaded files that have not been verified on disk yet. */
   readonly unverifiedFiles: ReadonlySet<number>
-  /** Arbitrary JSON that the store's owner saves with the resume data. */
-  readonly extra: unknown
 }
 
 const MAGIC = Buffer.from('skepres1')
@@ -54,7 +52,6 @@ export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Ar
     ),
     skipped: [...state.skippedFiles],
     unverified: [...state.unverifiedFiles],
-    extra: JSON.stringify(state.extra ?? null),
   })
   const bytes = Buffer.alloc(HEADER_BYTES + body.length)
   bytes.set(MAGIC)
@@ -86,16 +83,13 @@ function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencod
   const partial = decodePartialPieces(contents, state.get('partial'))
   const skippedFiles = decodeIndexSet(state.get('skipped') ?? state.get('aside'), filesCount)
   const unverifiedFiles = decodeIndexSet(state.get('unverified') ?? state.get('unproven'), filesCount)
-  const extra = tryParseJson(state.get('extra'))
-  if (partial === null || skippedFiles === null || unverifiedFiles === null || extra === undefined)
-    return null
+  if (partial === null || skippedFiles === null || unverifiedFiles === null) return null
   return {
     have: Uint8Array.from(have),
     partial,
     fileStats: decodeFileStats(stats, state.get('links')),
     skippedFiles,
     unverifiedFiles,
-    extra,
   }
 }
 
@@ -125,16 +119,6 @@ function decodeIndexSet(list: Bencode | undefined, below: number): Set<number> |
 
 const isIndexBelow = (value: Bencode, below: number): value is number =>
   typeof value === 'number' && value >= 0 && value < below
-
-/** Parses JSON. Returns undefined if it is invalid. */
-function tryParseJson(text: Bencode | undefined): unknown {
-  if (!(text instanceof Uint8Array)) return undefined
-  try {
-    return JSON.parse(Buffer.from(text).toString())
-  } catch {
-    return undefined
-  }
-}
 
 function encodeFileStats(stats: readonly (FileStatSnapshot | null)[]): Uint8Array {
   const bytes = Buffer.alloc(stats.length * STORED_FILE_STAT_BYTES)

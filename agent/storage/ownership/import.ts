@@ -95,7 +95,6 @@ export async function inspectImportedFiles(
     partial: new Map(),
     skippedFiles: new Set(),
     unverifiedFiles: new Set(),
-    extra: null,
   }
   const existingFileCount = states.filter((state) => state !== null).length
   return {

@@ -33,7 +33,6 @@ const MAX_RESUME_BYTES = 1000
 const SAMPLE_RESUME_DATA = encodeResumeData(TEST_TORRENT_METADATA, {
   have: Uint8Array.of(0xff, 0, 0x20),
   partial: new Map([[9, Uint8Array.of(0xa0)]]),
-  extra: { any: [1] },
   skippedFiles: new Set([1]),
   unverifiedFiles: new Set([0]),
   fileStats: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, hardLinkCount: 1n }, null, null, null],
