@@ -8,8 +8,8 @@ test('all files name the version in package.json; `npm run version` updates them
   assert.deepEqual([...filesToUpdate(VERSION).keys()], [])
 })
 
-test('a new version replaces both versions of the chart, and no reference to an older release', () => {
+test('a new version replaces both versions of the chart, and no other number', () => {
   const files = filesToUpdate('9.8.7-rc.1')
   assert.match(files.get('charts/skep/Chart.yaml')!, /^version: 9\.8\.7-rc\.1\nappVersion: 9\.8\.7-rc\.1$/m)
-  assert.match(files.get('docs/kubernetes/install.md')!, /from 0\.4\.0/)
+  assert.match(files.get('README.md')!, /udp:\/\/127\.0\.0\.1:/)
 })

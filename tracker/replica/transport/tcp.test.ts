@@ -116,15 +116,9 @@ test('a full send queue rejects batches first, then drops Raft messages', () =>
     assert.notEqual(b!.receivedFrames.at(-1), '1: raft 0 5/1')
   }))
 
-test('sends relay frames only to members that support them, and drops them under backpressure', () => {
-  const at = (id: number, maxClusterVersion: number) => ({
-    localIdentity: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion, incarnation: 1 },
-  })
-  return withMembers([at(1, 3), at(2, 3), at(3, 2)], async (a, b, c) => {
+test('sends relay frames only to connected members, and drops them under backpressure', () =>
+  withMembers([{}, {}], async (a, b) => {
     const { transport } = a!
-    // Members `b` and `c` each send a frame, from whose header `a` learns their supported cluster versions.
-    for (const other of [b!, c!]) other.transport.send(0, 1, raftMessageOf(MSG_VOTE, 1))
-    await a!.waitUntil(() => a!.receivedFrames.length === 2)
     assert.deepEqual(transport.relayReachableMemberIds(), [2])
     assert.equal(transport.sendWebSocketRelay(3, Uint8Array.of(1)), false)
     let got = 0
@@ -138,8 +132,7 @@ test('sends relay frames only to members that support them, and drops them under
     while (transport.sendWebSocketRelay(2, new Uint8Array(60_000))) sent++
     // Four 60 kB frames fit in the relay queue, or three if the previous frame is still queued.
     assert(sent === 3 || sent === 4, `${sent} relay frames were queued, but the limit is 256 KiB`)
-  })
-})
+  }))
 
 test('reports a member that exits, and reconnects after it restarts', () =>
   withMembers([{}, {}], async (a, b) => {
