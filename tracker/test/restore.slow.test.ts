@@ -6,9 +6,9 @@ import { copyFileSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as wait } from 'node:timers/promises'
-import { freePortSeries } from '@skep/testing/harness/ports.ts'
+import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { clusterClient } from '../admin/client/client.ts'
-import { deriveControlApiToken } from '../admin/keys/network-key.ts'
 import { snapshotChunksInBackup } from '../replica/snapshot/backup-file.ts'
 import { bootstrappedTable } from '../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
@@ -22,6 +22,7 @@ import {
   announcePath,
   createTempDir,
   ctl,
+  httpGet,
   INFO_HASH_HEX,
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
@@ -29,7 +30,6 @@ import {
 } from './process.case.ts'
 
 const OTHER_INFO_HASH_HEX = 'f'.repeat(40)
-const NETWORK_KEY = 'k'.repeat(40)
 
 test('restoring into a running cluster previews the peers that would be lost and requires the cluster ID', async (t) => {
   const dir = createTempDir(t)
@@ -176,30 +176,22 @@ function storeWithPeers(peers: number): Store {
 }
 
 /** Starts three replicas that can be killed and restarted. */
-async function setUpThreeReplicas(t: TestContext, ...all: string[]) {
-  const dir = createTempDir(t)
-  const port = await freePortSeries()
-  const key = join(dir, 'key')
-  writeFileSync(key, NETWORK_KEY, { mode: 0o600 })
-  const members = [0, 1, 2].map((i) => `r${i}=127.0.0.1:${port + 10 * i}`).join(',')
+async function setUpThreeReplicas(t: TestContext, ...flags: string[]) {
+  const extraFlags = ['--keepalive=500ms', '--prefer-highest=off', '--allow-faults', ...flags]
+  const cluster = await Replicas.startLocal(createTempDir(t), 3, { extraFlags })
+  t.after(() => cluster.killAll())
+  const replicas = cluster.all.map((replica, i) => ({
+    i,
+    client: clusterClient(`http://127.0.0.1:${replica.controlPort}`, [cluster.token]),
+    get: (path: string) => httpGet(replica.httpPort, path),
+    kill: () => cluster.kill(replica),
+  }))
   const start = async (i: number) => {
-    const own = [`--name=r${i}`, `--replica-port=${port + 10 * i}`, `--initial-members=${members}`]
-    const cluster = [
-      '--replica-host=127.0.0.1',
-      '--keepalive=500ms',
-      '--prefer-highest=off',
-      '--allow-faults',
-    ]
-    const more = [...all, ...own, ...cluster, `--network-key-file=${key}`]
-    const running = await startServingTracker(t, join(dir, `r${i}`), ...more)
-    const client = clusterClient(`http://127.0.0.1:${running.control}`, [deriveControlApiToken(NETWORK_KEY)])
-    const kill = async (): Promise<void> => {
-      running.child.kill('SIGKILL')
-      await running.ended
-    }
-    return { ...running, client, kill, i }
+    cluster.all[i]!.restart()
+    await waitForTrackerReady(cluster.all[i]!)
+    return replicas[i]!
   }
-  return { start, replicas: await Promise.all([0, 1, 2].map(start)) }
+  return { start, replicas }
 }
 
 type Replica = Awaited<ReturnType<Awaited<ReturnType<typeof setUpThreeReplicas>>['start']>>
