@@ -163,6 +163,8 @@ export type ObservedPod = {
   readonly waitingMessage?: string
   /** Exit code of the container's last termination, or null if it never terminated. */
   readonly lastExitCode: number | null
+  /** Time of that termination. It is null while the kubelet's last report says that the container is ready. */
+  readonly lastExitAtMs: number | null
 }
 
 export type ObservedVolumeClaim = {

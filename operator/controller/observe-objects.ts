@@ -56,9 +56,10 @@ export const toObservedStatefulSet = (object: KubeObject): ObservedStatefulSet =
   }
 }
 
-type ContainerTerminatedState = { readonly exitCode: number }
+type ContainerTerminatedState = { readonly exitCode: number; readonly finishedAt?: string }
 type ContainerStatus = {
   readonly name: string
+  readonly ready?: boolean
   readonly state?: {
     readonly waiting?: { readonly reason?: string; readonly message?: string }
     readonly terminated?: ContainerTerminatedState
@@ -100,21 +101,23 @@ export const toObservedPod = (cluster: string, object: KubeObject): ObservedPod 
 
 const containerWaitingStateOf = (
   status: PodStatus,
-): Pick<ObservedPod, 'waitingReason' | 'waitingMessage' | 'lastExitCode'> => {
+): Pick<ObservedPod, 'waitingReason' | 'waitingMessage' | 'lastExitCode' | 'lastExitAtMs'> => {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
   const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
-  const lastExitCode = ended?.exitCode ?? null
+  const lastExit = {
+    lastExitCode: ended?.exitCode ?? null,
+    lastExitAtMs: tracker?.ready ? null : parseTimestampMs(ended?.finishedAt) || null,
+  }
   if (scheduled?.status === 'False')
     return {
       waitingReason: scheduled.reason ?? 'Unschedulable',
       waitingMessage: scheduled.message ?? '',
-      lastExitCode,
+      ...lastExit,
     }
   const { reason = '', message = '' } = tracker?.state?.waiting ?? {}
-  if (reason === '' || NORMAL_STARTUP_WAIT_REASONS.includes(reason))
-    return { waitingReason: '', lastExitCode }
-  return { waitingReason: reason, waitingMessage: message, lastExitCode }
+  if (reason === '' || NORMAL_STARTUP_WAIT_REASONS.includes(reason)) return { waitingReason: '', ...lastExit }
+  return { waitingReason: reason, waitingMessage: message, ...lastExit }
 }
 
 /** Converts a PersistentVolumeClaim to its observed state. Returns null unless it is a replica's volume. */

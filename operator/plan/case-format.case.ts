@@ -175,7 +175,7 @@ const parsePodsLine = (lines: CaseLinesByKeyword, nowMs: number): ObservedPod[] 
   [...parseTokensByPodOrdinal(lines.get('pods') ?? '')].map(([ordinal, flags]) => {
     const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
     for (const { key } of flags)
-      if (!/^(ready|unready|pending|deleting|old|waiting|exit|young|created|lost|uid|node)$/.test(key))
+      if (!/^(ready|unready|pending|deleting|old|waiting|exit|exited|young|created|lost|uid|node)$/.test(key))
         throw new Error(`unknown pod flag "${key}"`)
     const isReady = of('ready') !== undefined || of('young') !== undefined
     return {
@@ -191,6 +191,7 @@ const parsePodsLine = (lines: CaseLinesByKeyword, nowMs: number): ObservedPod[] 
       nodeName: of('pending') === undefined ? `node${of('node') ?? ordinal}` : '',
       waitingReason: of('waiting') ?? '',
       lastExitCode: of('exit') === undefined ? null : Number(of('exit')),
+      lastExitAtMs: of('exited') === undefined ? null : nowMs - parseDurationMs(of('exited')!),
     }
   })
 

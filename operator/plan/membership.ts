@@ -36,8 +36,8 @@ const NON_VOLUME_FAILURE_PATTERN = /Image|Config|CrashLoop|RunContainer|CreateCo
  * Only with these codes does a crash loop justify a new volume.
  */
 const BAD_VOLUME_EXIT_CODES: readonly (number | null)[] = [65, 74, 78]
-/** Exit code of a replica that rejects its configuration, or the intact data of another release. */
-const USAGE_EXIT_CODE = 64
+/** The kubelet considers a crash loop over when the container has run for this long. */
+const CRASH_LOOP_RESET_MS = 600_000
 
 /**
  * Waits while there is no leader. Membership cannot change then, and any other step could make things worse.
@@ -129,9 +129,9 @@ export const planLostMemberReplacement = (v: PlannerView): PlannerDecision | nul
     // Skip a replica whose PersistentVolumeClaim is still Pending, because a new claim would not help.
     if (claim?.phase === 'Pending') continue
     // The waiting reason does not always show a crash loop, because it is empty during each restart.
-    if (pod.lastExitCode === USAGE_EXIT_CODE) continue
+    const isRestarting = pod.lastExitAtMs !== null && v.nowMs - pod.lastExitAtMs < CRASH_LOOP_RESET_MS
     if (
-      NON_VOLUME_FAILURE_PATTERN.test(pod.waitingReason) &&
+      (isRestarting || NON_VOLUME_FAILURE_PATTERN.test(pod.waitingReason)) &&
       !BAD_VOLUME_EXIT_CODES.includes(pod.lastExitCode)
     )
       continue
