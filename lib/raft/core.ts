@@ -204,7 +204,7 @@ const createReadyMethods = ({ call, checkHandle, output, linear }: Binding) =>
   ({
     ready: (handle) => {
       // The last argument makes the core encode the messages.
-      if (call('ready', checkHandle(handle), 0) === 0) return null
+      if (call('ready', checkHandle(handle)) === 0) return null
       const at = output()
       return readReady(linear(), at)
     },

@@ -203,9 +203,6 @@ func readIndex(h uint32) {
 	at(h).rn.ReadIndex(context)
 }
 
-//go:wasmexport report_unreachable
-func reportUnreachable(h uint32, id float64) { at(h).rn.ReportUnreachable(uint64(id)) }
-
 //go:wasmexport report_snapshot
 func reportSnapshot(h uint32, id float64, done uint32) {
 	status := raft.SnapshotFailure

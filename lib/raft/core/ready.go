@@ -21,16 +21,16 @@ func early(t pb.MessageType) bool {
 }
 
 // ready writes a Ready to the output and returns 1, or 0 if there is none. Entry data is passed by address and
-// stays valid until `advance`. With slots, messages are kept as objects instead of being encoded.
+// stays valid until `advance`.
 //
 //	head        entries, committed, messages, read states, flags, term, vote, commit     8 numbers
 //	entry       term, index numbers; type, address, length, 0 words                      32 bytes
 //	read state  index number; address, length words                                      16 bytes
 //	snapshot    index, term numbers; address, length words; ConfState
-//	message     to number; type, early, slot + 1, length words; bytes padded to 8        24 bytes + data
+//	message     to number; type, early, 0, length words; bytes padded to 8               24 bytes + data
 //
 //go:wasmexport ready
-func ready(h uint32, slots uint32) uint32 {
+func ready(h uint32) uint32 {
 	g := at(h)
 	if g.busy || !g.rn.HasReady() {
 		return 0
@@ -71,7 +71,7 @@ func ready(h uint32, slots uint32) uint32 {
 		b = putConfState(putBytes(b, rd.Snapshot.Data), meta.GetConfState())
 	}
 	for _, m := range rd.Messages {
-		b = putMessage(b, m, slots != 0)
+		b = putMessage(b, m)
 	}
 	out = b
 	return 1
@@ -87,7 +87,7 @@ func putBytes(b []byte, data []byte) []byte {
 	return putWord(putWord(b, address(data)), uint32(len(data)))
 }
 
-func putMessage(b []byte, m *pb.Message, slots bool) []byte {
+func putMessage(b []byte, m *pb.Message) []byte {
 	b = putNumber(b, float64(m.GetTo()))
 	b = putWord(b, uint32(m.GetType()))
 	mayLeave := uint32(0)
@@ -95,9 +95,6 @@ func putMessage(b []byte, m *pb.Message, slots bool) []byte {
 		mayLeave = 1
 	}
 	b = putWord(b, mayLeave)
-	if slots {
-		return putWord(putWord(b, keep(m)+1), 0)
-	}
 	b = putWord(putWord(b, 0), 0)
 	head := len(b)
 	b = encode(b, m)
@@ -112,14 +109,6 @@ func encode(b []byte, m *pb.Message) []byte {
 		panic(err)
 	}
 	return b
-}
-
-//go:wasmexport has_ready
-func hasReady(h uint32) uint32 {
-	if g := at(h); !g.busy && g.rn.HasReady() {
-		return 1
-	}
-	return 0
 }
 
 // advance reports that the Ready has been persisted and applied.
