@@ -89,21 +89,27 @@ test('a broken download is resumed, or restarted if the file has changed', async
     const options = { ...optionsFor(t, url), onBytes: () => cut() }
     assert.equal((await downloadFile(url, join(folder, name), options))!.sha256, hash('sha256', served))
     assert.deepEqual(await readFile(join(folder, name)), served)
-    assert.equal(origin.sentBytes, served === BYTES ? BYTES.length - 1000 : served.length)
+    // The changed file is requested twice: first with a range, and then without.
+    assert.equal(origin.sentBytes, served === BYTES ? BYTES.length - 1000 : 2 * served.length)
   }
 })
 
 const OTHER = randomBytes(BYTES.length)
 const DATED = { etag: 'W/"1"', 'last-modified': 'Thu, 01 Jan 2026 00:00:00 GMT' }
 // Like SeaweedFS 4.18 and `rclone serve s3` 1.73, all these origins ignore `If-Range`.
-for (const [behavior, { served = BYTES, status = 206, shift = 0, validators = {} }] of Object.entries<{
+for (const [
+  behavior,
+  { served = BYTES, status = 206, shift = 0, hasRange = true, validators = {} },
+] of Object.entries<{
   served?: Buffer
   status?: number
   shift?: number
+  hasRange?: boolean
   validators?: object
 }>({
   'sends a range with status 200 (rclone)': { status: 200 },
   'sends a range of a replaced file': { served: OTHER },
+  'sends a range without Content-Range': { served: OTHER, status: 200, hasRange: false },
   'sends another range': { status: 200, shift: 1 },
   'has only weak validators': { served: OTHER, validators: DATED },
   'has an empty entity tag': { served: OTHER, validators: { etag: '""' } },
@@ -120,7 +126,7 @@ for (const [behavior, { served = BYTES, status = 206, shift = 0, validators = {}
       response.writeHead(range ? status : 200, {
         etag: entityTagOf(bytes),
         'content-length': bytes.length - start,
-        ...(range && { 'content-range': `bytes ${start}-${bytes.length - 1}/${bytes.length}` }),
+        ...(range && hasRange && { 'content-range': `bytes ${start}-${bytes.length - 1}/${bytes.length}` }),
         ...validators,
       })
       if (cut) response.end(bytes.subarray(start))

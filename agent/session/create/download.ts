@@ -163,6 +163,9 @@ class Download {
       throw this.startOver('the length of the file has changed')
     if (range.start > 0 && !(isSameFile && range.start === this.writtenBytes))
       throw this.startOver('the response does not continue the file')
+    const wasRangeRequested = this.writtenBytes > 0 && this.etag !== undefined
+    if (wasRangeRequested && !('content-range' in headers) && !(isSameFile && range.size === this.sizeBytes))
+      throw this.startOver('the response may be only a part of the file')
     this.sizeBytes = range.size
     if (range.start === 0) {
       this.hash = createHash('sha256')
