@@ -6,7 +6,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
 spec:
   podSelector:
@@ -26,7 +26,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
 spec:
   maxUnavailable: 1
@@ -42,7 +42,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -50,7 +50,7 @@ metadata:
   name: skep-system-skep-operator
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
 rules:
   - apiGroups:
@@ -214,7 +214,7 @@ metadata:
   name: skep-system-skep-edit
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
@@ -241,7 +241,7 @@ metadata:
   name: skep-system-skep-view
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -263,7 +263,7 @@ metadata:
   name: skep-system-skep-operator
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -281,7 +281,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
 rules:
   - apiGroups:
@@ -307,7 +307,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -325,7 +325,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
 spec:
   type: ClusterIP
@@ -344,7 +344,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0-dev
     app.kubernetes.io/part-of: skep
 spec:
   replicas: 2
@@ -369,7 +369,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: registry.example/skep:0.5.0
+          image: registry.example/skep:0.6.0-dev
           imagePullPolicy: IfNotPresent
           args:
             - operator

@@ -52,7 +52,7 @@ export type TargetOptions = {
 }
 
 const IMAGE_REPOSITORY = 'localhost/skep'
-const NEXT_PATCH_VERSION = THIS_TREE.version.replace(/\d+$/, (patch) => String(Number(patch) + 1))
+const NEXT_PATCH_VERSION = THIS_TREE.version.replace(/\d+(?=-|$)/, (patch) => String(Number(patch) + 1))
 const IMAGE_IMPORT_TIMEOUT_MS = 300_000
 
 export async function openTarget(options: TargetOptions): Promise<Target | { missing: string }> {
