@@ -17,7 +17,7 @@ import {
 import { VERDICT_BATCH_REJECTED } from './frames/frame-body.ts'
 import { BATCH_SEND_QUEUE_LIMIT_BYTES } from './peer.ts'
 import { pskServerOptions } from './psk.ts'
-import { CLUSTER_ID, NETWORK_KEY, networkKeysOf, raftMessageOf, TestMember, withMembers } from './tcp.case.ts'
+import { NETWORK_KEY, networkKeysOf, raftMessageOf, TestMember, withMembers } from './tcp.case.ts'
 
 test('delivers Raft messages, batches and batch verdicts to their recipients, in order per connection', () =>
   withMembers([{}, {}, {}], async (a, b, c) => {
