@@ -163,7 +163,7 @@ export type ObservedPod = {
   readonly waitingMessage?: string
   /** Exit code of the container's last termination, or null if it never terminated. */
   readonly lastExitCode: number | null
-  /** Time of that termination. It is null while the kubelet's last report says that the container is ready. */
+  /** Time of that termination. It is null if the kubelet last reported the container as ready. */
   readonly lastExitAtMs: number | null
 }
 
