@@ -105,9 +105,7 @@ export function createMemberComponents<T>(options: MemberOptions<T>, nowMs: numb
     diskHealth,
     events,
     outgoingMessages,
-    setProposalsPaused: (paused) => {
-      batcher.isPausedForTransfer = paused
-    },
+    batcher,
   })
   const diskFailureHandler = new DiskFailureHandler({
     memberId,

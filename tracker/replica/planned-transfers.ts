@@ -30,8 +30,7 @@ export type LeadershipTransfersOptions = {
   readonly diskHealth: DiskHealth
   readonly events: EventLog
   readonly outgoingMessages: OutgoingMessages
-  /** Pauses or resumes new proposals. */
-  readonly setProposalsPaused: (holding: boolean) => void
+  readonly batcher: { isPausedForTransfer: boolean }
 }
 
 export class LeadershipTransfers {
@@ -97,7 +96,7 @@ export class LeadershipTransfers {
     const { replica, events, catchUpTimeoutMs } = this.options
     const { term } = replica.status
     const transfer = new LeadershipTransfer(target, term, nowMs + catchUpTimeoutMs)
-    this.options.setProposalsPaused(true)
+    this.options.batcher.isPausedForTransfer = true
     events.add(nowMs, 'transfer', term, target)
     return new Promise((onFinished) => {
       this.activeTransfer = { transfer, onFinished }
@@ -145,7 +144,7 @@ export class LeadershipTransfers {
       outgoingMessages.resendTimeoutNow()
     } else {
       this.activeTransfer = null
-      this.options.setProposalsPaused(false)
+      this.options.batcher.isPausedForTransfer = false
       const reason = step.kind === 'failed' ? step.reason : ''
       if (reason !== '') events.add(nowMs, 'transfer failed', status.term, transfer.targetId, reason)
       onFinished(reason)

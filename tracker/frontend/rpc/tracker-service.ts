@@ -56,7 +56,7 @@ export type TrackerServiceOptions = {
   /** Access to the other shards. If absent, this shard must own every torrent. */
   readonly shards?: ShardClient
   /** Records the peer names from successful announces. If absent, names are not recorded. */
-  readonly peerNames?: NamedPeers
+  readonly namedPeers?: NamedPeers
   /** Serves the RPCs in `SWARM_LISTING_RPC_PATHS`, which are already authorized. Never rejects. */
   readonly serveSwarmListing: (request: RpcRequest) => Promise<CallResponse>
   /** Serves control API calls and authorizes them itself. Never rejects. */
@@ -93,7 +93,7 @@ class TrackerService implements RpcHandler {
       router.rpc(Tracker.method.announce, async (request, context) => {
         const response = await announce(toRpcAnnounce(request), request.passkey, context)
         if (request.peerName !== '')
-          options.peerNames?.recordPeerName(request.peerName, response.externalAddress!, monotonicMs())
+          options.namedPeers?.recordPeerName(request.peerName, response.externalAddress!, monotonicMs())
         return response
       })
       router.rpc(Tracker.method.scrape, async ({ infoHashes, passkey }, context) => {

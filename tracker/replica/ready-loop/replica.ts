@@ -96,7 +96,7 @@ export class Replica {
 
   /** The log must be open and the state machine restored with `restoreSnapshot`. */
   constructor(options: ReplicaOptions, nowMs: number) {
-    const { core, log, machine, snapshotLogBytes } = options
+    const { core, log } = options
     this.options = options
     const { snapshot } = log
     this.appliedIndex = snapshot?.index ?? 0
@@ -118,13 +118,7 @@ export class Replica {
     this.hardState = log.hardState ?? { term: 0, vote: 0, commit: 0 }
     this.status = core.status(this.raftNodeHandle)
     this.lastTickAtMs = nowMs
-    this.snapshots = new Snapshotter({
-      core,
-      raftNodeHandle: this.raftNodeHandle,
-      log,
-      machine,
-      snapshotLogBytes,
-    })
+    this.snapshots = new Snapshotter(options, this.raftNodeHandle)
   }
 
   /** True if this replica is the only voter. */

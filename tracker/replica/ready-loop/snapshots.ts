@@ -1,8 +1,9 @@
 // Takes a snapshot when the log exceeds its size limit, then compacts the log. Only one snapshot runs at a
 // time, and its chunks are written between loop iterations. Also restores the snapshot at startup.
 
-import type { ConfState, Core } from '@skep/raft'
+import type { ConfState } from '@skep/raft'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
+import type { ReplicaOptions } from './replica.ts'
 import type { StateMachine } from './state-machine.ts'
 
 /**
@@ -20,17 +21,9 @@ const SNAPSHOT_RETRY_MS = 10_000
  */
 const PINNED_LOG_SIZE_LIMIT_MULTIPLIER = 4
 
-export type SnapshotterOptions = {
-  readonly core: Core
-  readonly raftNodeHandle: number
-  readonly log: LogStore
-  readonly machine: StateMachine
-  /** Log size at which a snapshot is taken. */
-  readonly snapshotLogBytes: number
-}
-
 export class Snapshotter {
-  private readonly options: SnapshotterOptions
+  private readonly options: ReplicaOptions
+  private readonly raftNodeHandle: number
   private snapshotRetryAtMs = Number.NEGATIVE_INFINITY
   private readonly compactionPins = new Set<{ readonly index: number }>()
   /** The snapshot in progress, or null. Resolves on success and on failure. */
@@ -38,7 +31,8 @@ export class Snapshotter {
   snapshotsTakenCount = 0
   lastError: Error | null = null
 
-  constructor(options: SnapshotterOptions) {
+  constructor(options: ReplicaOptions, raftNodeHandle: number) {
+    this.raftNodeHandle = raftNodeHandle
     this.options = options
   }
 
@@ -102,7 +96,7 @@ export class Snapshotter {
   }
 
   private async writeSnapshot(index: number, confState: ConfState): Promise<void> {
-    const { log, machine, core, raftNodeHandle } = this.options
+    const { log, machine, core } = this.options
     const term = log.term(index)
     if (term === null) throw new Error(`the term of applied entry ${index} is not in the log`)
     const state = machine.snapshot()
@@ -119,11 +113,16 @@ export class Snapshotter {
     } finally {
       state.release()
     }
-    const created = core.createSnapshot(raftNodeHandle, index, confState, Buffer.from(JSON.stringify(record)))
+    const created = core.createSnapshot(
+      this.raftNodeHandle,
+      index,
+      confState,
+      Buffer.from(JSON.stringify(record)),
+    )
     if (!created.ok && created.code !== 'snapshot-out-of-date') throw new Error(created.message)
     const pinned = this.exceedsHardLogLimit ? [] : [...this.compactionPins].map((pin) => pin.index)
     const upTo = Math.min(index, this.lastIndexToCompact(index), this.oldestNeededIndex - 1, ...pinned)
-    const compacted = core.compact(raftNodeHandle, upTo)
+    const compacted = core.compact(this.raftNodeHandle, upTo)
     if (compacted.ok) await log.compactTo(upTo)
   }
 

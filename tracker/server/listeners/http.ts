@@ -97,7 +97,7 @@ export async function openHttp(
       serveSwarmListing: (request) => listing.call(request, authenticator.slotOwnerOf(request)),
       serveControlApi: (request) => relay.relayCall(request),
       permissionOf,
-      peerNames: options.namedPeers,
+      namedPeers: options.namedPeers,
     }),
     webUiFile,
     webSockets: web.upgrade,
