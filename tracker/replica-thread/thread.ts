@@ -52,9 +52,7 @@ const main = async (): Promise<void> => {
   }
   mainThreadPort.on('message', handleStopOrUpdateCommand)
   const diskDelayInjector = new InjectedDiskDelay()
-  const log = await openLog(withDiskDelay(levelDbDisk(join(options.dataDir, 'replica')), diskDelayInjector), {
-    group: 0,
-  })
+  const log = await openLog(withDiskDelay(levelDbDisk(join(options.dataDir, 'replica')), diskDelayInjector))
   throwIfStopped()
   const { identity, network } = await establishIdentity(log)
   const raftCore = await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES })

@@ -199,7 +199,7 @@ export class Cluster {
     const cluster = new Cluster(await sharedCore, o)
     for (const id of ids) {
       const disk = memoryDisk(`m${id}`)
-      const log = await openLog(disk, { group: 0 })
+      const log = await openLog(disk)
       await initializeLog(log, ids)
       await cluster.startNode(id, disk, log)
     }
@@ -217,7 +217,7 @@ export class Cluster {
   /** Starts a member with an empty log. */
   async addEmptyMember(id: number): Promise<TestNode> {
     const disk = memoryDisk(`m${id}`)
-    return this.startNode(id, disk, await openLog(disk, { group: 0 }))
+    return this.startNode(id, disk, await openLog(disk))
   }
 
   kill(id: number): void {
@@ -229,7 +229,7 @@ export class Cluster {
 
   async restart(id: number): Promise<TestNode> {
     const disk = this.nodesById.get(id)!.disk.crashAndReboot()
-    return this.startNode(id, disk, await openLog(disk, { group: 0 }))
+    return this.startNode(id, disk, await openLog(disk))
   }
 
   /**

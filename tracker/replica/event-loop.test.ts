@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runEventLoop } from './event-loop.ts'
-import { DEFAULT_LOG_OPTIONS, makeEntries } from './log/log.case.ts'
+import { makeEntries } from './log/log.case.ts'
 import { LogWriteFailed } from './log/log.ts'
 import { memoryDisk } from './log/memory.ts'
 import { openLog } from './log/store.ts'
@@ -11,7 +11,7 @@ import { ITERATION_AWAITS_WRITE, ITERATION_DID_WORK, ITERATION_IDLE } from './re
 
 test('after a failed write outside the loop, the log recovers before the next Ready is taken', async () => {
   const disk = memoryDisk()
-  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  const log = await openLog(disk)
   await log.append({ hardState: null, entries: makeEntries(1, 3, 1) })
   disk.injectedWriteFault = 'fails'
   // Make a log write fail outside the event loop, as a snapshot or compaction could.

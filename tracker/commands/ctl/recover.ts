@@ -37,7 +37,7 @@ async function runRecover({ config, options, json, print, printResult }: CtlCont
     )
   try {
     const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
-    const log = await openLog(levelDbDisk(folder), { group: 0 })
+    const log = await openLog(levelDbDisk(folder))
     try {
       const report = await recoverAsSoleMember(
         log,

@@ -219,7 +219,7 @@ async function writeDataDirFromBackup(
 ): Promise<{ clusterId: string; memberId: number; name: string }> {
   const { dataDir, name } = config
   const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
-  const log = await openLog(levelDbDisk(join(dataDir, 'replica')), { group: 0 })
+  const log = await openLog(levelDbDisk(join(dataDir, 'replica')))
   try {
     const random = new Int32Array(new Uint8Array(randomBytes(48)).buffer)
     const identity = newRestoredClusterIdentity(random)

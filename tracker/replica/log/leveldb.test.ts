@@ -7,13 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { levelDbDisk } from './leveldb.ts'
-import {
-  DEFAULT_LOG_OPTIONS,
-  describeLog,
-  makeEntries,
-  registerLogTests,
-  SINGLE_VOTER_CONF_STATE,
-} from './log.case.ts'
+import { describeLog, makeEntries, registerLogTests, SINGLE_VOTER_CONF_STATE } from './log.case.ts'
 import type { LogStore } from './log.ts'
 import { LogDamaged, LogFormatUnsupported } from './log.ts'
 import { openLog } from './store.ts'
@@ -45,7 +39,7 @@ const withTempDir = async (body: (dir: string) => Promise<void>): Promise<void> 
 const createCrashImages = async (
   dir: string,
 ): Promise<{ before: unknown; after: unknown; wal: string; walBytes: number }> => {
-  const log = await openLog(levelDbDisk(join(dir, 'live')), DEFAULT_LOG_OPTIONS)
+  const log = await openLog(levelDbDisk(join(dir, 'live')))
   await log.setIdentity(Buffer.from('member'))
   await log.append({
     hardState: { term: 1, vote: 1, commit: 0 },
@@ -85,7 +79,7 @@ test('a partly written last batch is discarded if it was not synced, and reporte
       await cp(join(dir, 'after'), at, { recursive: true })
       await cp(join(dir, 'before', 'checkpoint'), join(at, 'checkpoint'))
       await truncate(join(at, wal), size)
-      const log = await openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS)
+      const log = await openLog(levelDbDisk(at))
       assert.deepEqual(describeLog(log), log.lastIndex === 64 ? after : before)
       if (log.lastIndex === 59) cut++
       await log.close()
@@ -93,7 +87,7 @@ test('a partly written last batch is discarded if it was not synced, and reporte
       if (size === whole) continue
       await cp(join(dir, 'after'), at, { recursive: true })
       await truncate(join(at, wal), size)
-      await assert.rejects(openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS), LogDamaged)
+      await assert.rejects(openLog(levelDbDisk(at)), LogDamaged)
       await rm(at, { recursive: true })
     }
     assert.ok(cut >= 10)
@@ -118,7 +112,7 @@ test('a bit flip in any file is either harmless or detected', () =>
         await writeFile(join(at, name), flipped)
         let log: LogStore | undefined
         try {
-          log = await openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS)
+          log = await openLog(levelDbDisk(at))
           assert.deepEqual(describeLog(log), after, `${name} byte ${offset}`)
           assert.equal(Buffer.from(log.encodedIdentity!).toString(), 'member')
           for await (const _ of log.readSnapshot(log.snapshot!));
@@ -148,27 +142,27 @@ test('a missing file is either harmless or detected', () =>
       await rm(join(at, name))
       // LevelDB recreates CURRENT and still finds its write-ahead log.
       if (name === 'store/CURRENT') {
-        const log = await openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS)
+        const log = await openLog(levelDbDisk(at))
         assert.deepEqual(describeLog(log), after)
         await log.close()
-      } else await assert.rejects(openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS), LogDamaged, name)
+      } else await assert.rejects(openLog(levelDbDisk(at)), LogDamaged, name)
       await rm(at, { recursive: true })
     }
   }))
 
 test('a directory with another format is rejected', () =>
   withTempDir(async (dir) => {
-    const log = await openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(levelDbDisk(dir))
     await log.close()
     await writeFile(join(dir, 'FORMAT'), 'skep log 9 classic-level\n')
-    await assert.rejects(openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS), LogFormatUnsupported)
+    await assert.rejects(openLog(levelDbDisk(dir)), LogFormatUnsupported)
   }))
 
 test('a directory of release 0.5.0 is left unchanged, and the error says how to migrate', () =>
   withTempDir(async (dir) => {
     const files = { FORMAT: 'skep log 1 classic-level\n', owner: 'process 1\n', checkpoint: 'checkpoint' }
     for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
-    await assert.rejects(openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS), {
+    await assert.rejects(openLog(levelDbDisk(dir)), {
       name: 'LogFormatUnsupported',
       message: /0\.5\.0 or older.*snapshot save.*snapshot restore/,
     })

@@ -16,7 +16,6 @@ export type LogLocation = {
   remove(): Promise<void>
 }
 
-export const DEFAULT_LOG_OPTIONS = { group: 0 }
 export const SINGLE_VOTER_CONF_STATE = {
   voters: [1],
   learners: [],
@@ -95,27 +94,27 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
     log.append({ hardState, entries: list })
 
   withLocation('a new log is empty', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     assert.deepEqual([log.hardState, log.firstIndex, log.lastIndex, log.encodedIdentity], [null, 1, 0, null])
     assert.equal(log.readEntries(1, 2, 100), null)
     await log.close()
   })
 
   withLocation('appended entries survive a reopen', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 5, 1), { term: 1, vote: 7, commit: 0 })
     await put(log, makeEntries(6, 6, 2, 0), { term: 2, vote: 2 ** 52 + 1, commit: 4 })
     const before = describeLog(log)
     assert.equal(log.term(5), 1)
     await log.close()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.deepEqual(describeLog(again), before)
     assert.deepEqual(again.hardState, { term: 2, vote: 2 ** 52 + 1, commit: 4 })
     await again.close()
   })
 
   withLocation('reads respect the byte limit but return at least one entry', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 10, 1, 100))
     assert.deepEqual(
       log.readEntries(3, 9, 250)?.map((e) => e.index),
@@ -127,7 +126,7 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
   })
 
   withLocation('conflicting entries replace the end of the log, also after a reopen', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 8, 1))
     await put(log, makeEntries(4, 5, 2))
     assert.equal(log.lastIndex, 5)
@@ -135,18 +134,18 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
     await put(log, makeEntries(6, 6, 3))
     const before = describeLog(log)
     await log.close()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.deepEqual(describeLog(again), before)
     await again.close()
   })
 
   withLocation('stores one huge entry and many small entries', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, [makeEntry(1, 1, 5_000_000)])
     await put(log, makeEntries(2, 3000, 1, 20))
     const before = describeLog(log)
     await log.close()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.deepEqual(describeLog(again), before)
     await again.close()
   })
@@ -154,12 +153,12 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
   withLocation(
     'persists the hard state, start count and identity even if the log has no entries',
     async (at) => {
-      const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+      const log = await openLog(at.openDisk())
       await put(log, [], { term: 9, vote: 3, commit: 0 })
       await log.setIdentity(Buffer.from('who'))
       assert.equal(await log.incrementStartCount(), 1)
       await log.close()
-      const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+      const again = await openLog(at.openDisk())
       assert.deepEqual(again.hardState, { term: 9, vote: 3, commit: 0 })
       assert.equal(Buffer.from(again.encodedIdentity!).toString(), 'who')
       assert.equal(await again.incrementStartCount(), 2)
@@ -168,19 +167,19 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
   )
 
   withLocation('rejects a second open while the log is in use', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
-    await assert.rejects(openLog(at.openDisk(), DEFAULT_LOG_OPTIONS), LogLocked)
+    const log = await openLog(at.openDisk())
+    await assert.rejects(openLog(at.openDisk()), LogLocked)
     await put(log, makeEntries(1, 1, 1))
     await log.close()
-    await (await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)).close()
+    await (await openLog(at.openDisk())).close()
   })
 
   withLocation('the entries of a Raft group are unchanged after a reopen', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 3, 1))
     const first = describeLog(log)
     await log.close()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.deepEqual(describeLog(again), first)
     await again.close()
   })
@@ -203,7 +202,7 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
       )
       await fc.assert(
         fc.asyncProperty(fc.array(step, { maxLength: 12 }), async (steps) => {
-          let log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+          let log = await openLog(at.openDisk())
           let model: Entry[] = []
           let first = 1
           let term = 1
@@ -227,7 +226,7 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
               first = index + 1
             } else {
               await log.close()
-              log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+              log = await openLog(at.openDisk())
             }
             assert.deepEqual([log.firstIndex, log.lastIndex], [first, first + model.length - 1])
             assert.deepEqual(
@@ -258,7 +257,7 @@ const readSnapshotChunks = async (log: LogStore): Promise<string[]> => {
 
 const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): void => {
   withLocation('a snapshot replaces the entries it covers', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 20, 1), { term: 1, vote: 1, commit: 20 })
     const w = await log.createSnapshot({ index: 15, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await w.write(Buffer.from('one'))
@@ -272,7 +271,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
     await put(log, makeEntries(21, 22, 1))
     const before = describeLog(log)
     await log.close()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.deepEqual(describeLog(again), before)
     assert.deepEqual(again.snapshot?.confState, SINGLE_VOTER_CONF_STATE)
     assert.deepEqual(await readSnapshotChunks(again), ['one', 'two'])
@@ -280,7 +279,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
   })
 
   withLocation('does not compact without a snapshot', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 20, 1))
     await log.compactTo(10)
     assert.equal(log.firstIndex, 1)
@@ -288,7 +287,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
   })
 
   withLocation('an unfinished snapshot leaves the previous snapshot in place', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 9, 1))
     const first = await log.createSnapshot({ index: 3, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await first.write(Buffer.from('old'))
@@ -296,7 +295,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
     const second = await log.createSnapshot({ index: 8, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await second.write(Buffer.from('new, unfinished'))
     await log.close()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.equal(again.snapshot?.index, 3)
     assert.deepEqual(await readSnapshotChunks(again), ['old'])
     const third = await again.createSnapshot({ index: 8, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
@@ -309,7 +308,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
   })
 
   withLocation('discards a local snapshot that finishes after a newer snapshot was received', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 5, 1), { term: 1, vote: 1, commit: 5 })
     const own = await log.createSnapshot({ index: 5, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await own.write(Buffer.from('old'))
@@ -329,14 +328,14 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
     await appended
     assert.equal(log.snapshot?.index, 100)
     await log.close()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.deepEqual([again.snapshot?.index, again.firstIndex, again.lastIndex], [100, 101, 102])
     assert.deepEqual(await at.openDisk().listSnapshotFiles(), ['snapshot-100-3'])
     await again.close()
   })
 
   withLocation('the log restarts after the index of a received snapshot', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 9, 1), { term: 1, vote: 1, commit: 5 })
     const w = await log.createSnapshot({ index: 100, term: 4, confState: SINGLE_VOTER_CONF_STATE }, false)
     await w.write(Buffer.from('from the leader'))
@@ -347,7 +346,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
     const before = describeLog(log)
     assert.deepEqual([log.firstIndex, log.lastIndex, log.term(100)], [101, 102, 4])
     await log.close()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.deepEqual(describeLog(again), before)
     assert.deepEqual(await readSnapshotChunks(again), ['from the leader'])
     await again.close()
@@ -358,7 +357,7 @@ const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): v
   for (const now of ['before', 'after', 'open'] as const)
     withLocation(`a failed write is completed when the log recovers (injected fault: ${now})`, async (at) => {
       const fault: Parameters<typeof withStoreFault>[1] = { now: 'none' }
-      const log = await openLog(withStoreFault(at.openDisk(), fault), DEFAULT_LOG_OPTIONS)
+      const log = await openLog(withStoreFault(at.openDisk(), fault))
       await put(log, makeEntries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
       fault.now = now === 'open' ? 'before' : now
       const failed = put(log, makeEntries(4, 9, 2), { term: 2, vote: 1, commit: 4 })
@@ -377,7 +376,7 @@ const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): v
       const before = describeLog(log)
       assert.equal(log.lastIndex, 11)
       await log.close()
-      const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+      const again = await openLog(at.openDisk())
       assert.deepEqual(describeLog(again), before)
       assert.deepEqual(again.hardState, { term: 2, vote: 1, commit: 4 })
       await again.close()
@@ -385,29 +384,29 @@ const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): v
 
   withLocation('closing the log during a pending write keeps all acknowledged entries', async (at) => {
     const fault: Parameters<typeof withStoreFault>[1] = { now: 'none' }
-    const log = await openLog(withStoreFault(at.openDisk(), fault), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(withStoreFault(at.openDisk(), fault))
     await put(log, makeEntries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
     const before = describeLog(log)
     fault.now = 'before'
     await assert.rejects(put(log, makeEntries(6, 9, 1)), LogWriteFailed)
     await log.close()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.deepEqual(describeLog(again), before)
     await again.close()
   })
 
   withLocation('rejects entries that are not consecutive', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 2, 1))
     assert.throws(() => put(log, makeEntries(4, 5, 1)), RangeError)
     await log.close()
   })
 
   withLocation('purge deletes all data', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 2, 1))
     await log.closeAndDeleteData()
-    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const again = await openLog(at.openDisk())
     assert.equal(again.lastIndex, 0)
     await again.close()
   })
@@ -415,7 +414,7 @@ const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): v
   withLocation(
     'the recorded starts of other members and the write batch counter survive a reopen',
     async (at) => {
-      const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+      const log = await openLog(at.openDisk())
       assert.deepEqual([log.writeBatchCountAtOpen, log.encodedMemberStarts], [0, null])
       await put(log, makeEntries(1, 3, 1))
       const { lastSyncedWriteBatch } = log
@@ -427,7 +426,7 @@ const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): v
       assert.equal(log.lastSyncedWriteBatch, lastSyncedWriteBatch + 3)
       const before = log.lastSyncedWriteBatch
       await log.close()
-      const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+      const again = await openLog(at.openDisk())
       assert.deepEqual([...again.encodedMemberStarts!], [3])
       assert.ok(again.writeBatchCountAtOpen >= before)
       assert.equal(again.lastIndex, 4)
@@ -436,11 +435,11 @@ const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): v
   )
 
   withLocation('reports a missing checkpoint file as corruption', async (at) => {
-    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 2, 1))
     await log.close()
     await assert.rejects(
-      openLog(withOverrides(at.openDisk(), { readCheckpointFile: () => null }), DEFAULT_LOG_OPTIONS),
+      openLog(withOverrides(at.openDisk(), { readCheckpointFile: () => null })),
       LogDamaged,
     )
   })

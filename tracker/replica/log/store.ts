@@ -34,10 +34,8 @@ import {
 } from './record.ts'
 import { createSnapshotWriter, readSnapshotFileChunks, snapshotFileName } from './snapshot.ts'
 
-export type LogOptions = {
-  /** ID of the Raft group, which is part of every key. */
-  readonly group: number
-}
+/** ID of the Raft group, which is part of every key. */
+const GROUP = 0
 
 /** Maximum number of keys deleted per batch during compaction. */
 const MAX_DELETES_PER_COMPACTION_WRITE = 4096
@@ -54,15 +52,13 @@ type WriteJob = {
 }
 
 /** Opens and verifies the log. Rejects with LogLocked, LogFormatUnsupported, LogDamaged or LogWriteFailed. */
-export const openLog = async (disk: LogDisk, options: LogOptions): Promise<LogStore> => {
+export const openLog = async (disk: LogDisk): Promise<LogStore> => {
   const isNew = await disk.initDirectoryIfEmpty()
   let store: KeyValueStore | undefined
   try {
     store = await disk.openStore()
-    const found = await verifyAndLoadLog(disk, store, options.group, isNew)
-    return await new Log(disk, store, options, found).start(
-      found.syncCheckpoint?.checkpointSequenceNumber ?? 0,
-    )
+    const found = await verifyAndLoadLog(disk, store, GROUP, isNew)
+    return await new Log(disk, store, found).start(found.syncCheckpoint?.checkpointSequenceNumber ?? 0)
   } catch (error) {
     await store?.close().catch(() => {})
     await disk.releaseDirectory().catch(() => {})
@@ -72,7 +68,6 @@ export const openLog = async (disk: LogDisk, options: LogOptions): Promise<LogSt
 
 class Log implements LogStore {
   private readonly disk: LogDisk
-  private readonly options: LogOptions
   private readonly recordKeys: Record<'meta' | 'snapshot' | 'identity' | 'incarnations', Uint8Array>
   private store: KeyValueStore
   private meta: LogMetadata
@@ -97,21 +92,14 @@ class Log implements LogStore {
   lastSyncedWriteBatch: number
   writeFailure: LogWriteFailed | null = null
 
-  constructor(
-    disk: LogDisk,
-    store: KeyValueStore,
-    options: LogOptions,
-    found: Awaited<ReturnType<typeof verifyAndLoadLog>>,
-  ) {
+  constructor(disk: LogDisk, store: KeyValueStore, found: Awaited<ReturnType<typeof verifyAndLoadLog>>) {
     this.disk = disk
     this.store = store
-    this.options = options
-    const g = options.group
     this.recordKeys = {
-      meta: metadataRecordKey(g),
-      snapshot: snapshotKey(g),
-      identity: identityKey(g),
-      incarnations: memberStartsKey(g),
+      meta: metadataRecordKey(GROUP),
+      snapshot: snapshotKey(GROUP),
+      identity: identityKey(GROUP),
+      incarnations: memberStartsKey(GROUP),
     }
     this.meta = found.meta
     this.queuedLastPosition = found.meta.lastEntryPosition
@@ -243,11 +231,10 @@ class Log implements LogStore {
         },
       )
     }
-    const { group } = this.options
     // Reclaim the deleted entries' disk space in the background. Ignore errors, because the next compaction
     // tries again.
     this.pendingSpaceReclaim = this.store
-      .reclaimDeletedSpace(entryKey(group, 0), entryKey(group, end))
+      .reclaimDeletedSpace(entryKey(GROUP, 0), entryKey(GROUP, end))
       .catch(() => {})
   }
 
@@ -309,7 +296,7 @@ class Log implements LogStore {
     await this.store.close().catch(() => {})
     try {
       this.store = await this.disk.openStore()
-      const found = await verifyAndLoadLog(this.disk, this.store, this.options.group, false)
+      const found = await verifyAndLoadLog(this.disk, this.store, GROUP, false)
       // The failed batch may or may not have been written. Any other batch number is corruption.
       if (
         found.meta.writeBatchNumber < this.meta.writeBatchNumber ||
@@ -354,7 +341,7 @@ class Log implements LogStore {
   }
 
   private readEntryRecord(index: number): Uint8Array {
-    const bytes = this.store.get(entryKey(this.options.group, index))
+    const bytes = this.store.get(entryKey(GROUP, index))
     if (bytes === undefined) throw new LogDamaged(this.disk.location, `entry ${index} is missing`)
     return bytes
   }
@@ -369,7 +356,7 @@ class Log implements LogStore {
 
   private entryKeysInIndexRange(from: number, to: number): Uint8Array[] {
     const keys: Uint8Array[] = []
-    for (let i = from; i <= to; i++) keys.push(entryKey(this.options.group, i))
+    for (let i = from; i <= to; i++) keys.push(entryKey(GROUP, i))
     return keys
   }
 
@@ -392,7 +379,7 @@ class Log implements LogStore {
       const crc = encodeEntryRecord(this.entryEncodingBuffer, at, e, last.crc)
       const end = at + ENTRY_HEADER_BYTES + e.data.byteLength
       puts.push({
-        key: entryKey(this.options.group, e.index),
+        key: entryKey(GROUP, e.index),
         value: this.entryEncodingBuffer.subarray(at, end),
       })
       entrySizesBytes.push(end - at)

@@ -6,7 +6,6 @@ import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import { CounterMachine, NumberEntrySource, sharedTestCore } from '../counter.case.ts'
 import { memberIdsOf } from '../directory/directory.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
-import { DEFAULT_LOG_OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
@@ -127,7 +126,7 @@ export class TestNode {
   }
 
   static async start(group: TestCluster, identity: Identity, disk: MemoryDisk): Promise<TestNode> {
-    const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+    const log = await openLog(disk)
     await initLogForIdentity(log, identity)
     const counterStateMachine = new CounterMachine()
     const removedMemberIds: number[] = []

@@ -8,7 +8,6 @@ import { confChangeOf } from '@skep/raft/message.ts'
 import fc from 'fast-check'
 import { sharedTestCore } from '../counter.case.ts'
 import { rejectionIfNotMember } from '../directory/directory.ts'
-import { DEFAULT_LOG_OPTIONS } from '../log/log.case.ts'
 import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import { encodeIdentity } from './bootstrap/decide.ts'
@@ -44,7 +43,7 @@ const recoverMember = async (
   const old = g.nodesById.get(who)!
   for (const n of g.liveNodes) g.kill(n.id)
   const disk = old.disk.crashAndReboot()
-  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  const log = await openLog(disk)
   const before = { last: log.lastIndex, hard: log.hardState }
   const dry = await recoverAsSoleMember(log, await sharedTestCore(), false, 1)
   assert.equal(dry.error, null, dry.error ?? '')
@@ -93,7 +92,7 @@ test('recovery keeps and counts the entries that are not known to be committed',
   for (const n of g.liveNodes) if (n !== leader) g.kill(n.id)
   leader.entrySource.numbersToPropose.push(50)
   await g.runUntil(() => false, 2)
-  const log = await openLog(leader.disk.crashAndReboot(), DEFAULT_LOG_OPTIONS)
+  const log = await openLog(leader.disk.crashAndReboot())
   const report = await recoverAsSoleMember(log, await sharedTestCore(), false, 1)
   assert.equal(report.uncertain, 1)
   assert.match(report.messages.join('\n'), /Kept: 1 entry not known to be committed\./)
@@ -148,7 +147,7 @@ test('recovery reads member names from the snapshot and is idempotent', async ()
   assert.match(text, /r1 \(member 2\), r2 \(member 3\), r9 \(member 9, learner\)/)
   assert.equal(node.counterStateMachine.sum, 5)
   recovered.kill(1)
-  const log = await openLog(node.disk.crashAndReboot(), DEFAULT_LOG_OPTIONS)
+  const log = await openLog(node.disk.crashAndReboot())
   const again = await recoverAsSoleMember(log, await sharedTestCore(), true, 1)
   assert.deepEqual(
     [again.done, again.messages],
@@ -158,13 +157,13 @@ test('recovery reads member names from the snapshot and is idempotent', async ()
 
 test('recovery is rejected with advice if the replica has no usable state', async () => {
   const core = await sharedTestCore()
-  const empty = await openLog(memoryDisk(), DEFAULT_LOG_OPTIONS)
+  const empty = await openLog(memoryDisk())
   assert.match((await recoverAsSoleMember(empty, core, true, 1)).error!, /does not belong to a cluster/)
   await empty.setIdentity(encodeIdentity({ ...identityOf(1, 'r0', MEMBERS), phase: 'forming' }))
   assert.match((await recoverAsSoleMember(empty, core, true, 1)).error!, /never became a member/)
   await empty.setIdentity(encodeIdentity(identityOf(1, 'r0', [])))
   assert.match((await recoverAsSoleMember(empty, core, true, 1)).error!, /never received its state/)
-  const removed = await openLog(memoryDisk(), DEFAULT_LOG_OPTIONS)
+  const removed = await openLog(memoryDisk())
   await removed.setIdentity(encodeIdentity(identityOf(3, 'r2', MEMBERS)))
   await initLogForIdentity(removed, identityOf(3, 'r2', MEMBERS))
   const data = encodeConfChange([{ type: 'remove', id: 3 }])

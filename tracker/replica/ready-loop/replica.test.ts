@@ -8,14 +8,13 @@ import { test } from 'node:test'
 import { type Core, RaftPanic } from '@skep/raft'
 import { runReplicaUntilIdle, sharedTestCore, startReplica } from '../counter.case.ts'
 import { levelDbDisk } from '../log/leveldb.ts'
-import { DEFAULT_LOG_OPTIONS } from '../log/log.case.ts'
 import { LogWriteFailed } from '../log/log.ts'
 import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import { ITERATION_AWAITS_WRITE } from './replica.ts'
 
 test('a single replica becomes leader, commits and applies in order', async () => {
-  const w = await startReplica(await openLog(memoryDisk(), DEFAULT_LOG_OPTIONS))
+  const w = await startReplica(await openLog(memoryDisk()))
   await runReplicaUntilIdle(w)
   assert.ok(w.replica.isLeader)
   assert.deepEqual(w.entrySource.leadershipEvents, ['leading'])
@@ -28,7 +27,7 @@ test('a single replica becomes leader, commits and applies in order', async () =
 
 test('an entry is not applied before it is on disk', async () => {
   const disk = memoryDisk()
-  const w = await startReplica(await openLog(disk, DEFAULT_LOG_OPTIONS))
+  const w = await startReplica(await openLog(disk))
   await runReplicaUntilIdle(w)
   let release = (): void => {}
   disk.simulateWriteLatency = () => new Promise((resolve) => (release = resolve))
@@ -47,7 +46,7 @@ test('an entry is not applied before it is on disk', async () => {
 
 test('committed entries are applied while the next write is in progress', async () => {
   const disk = memoryDisk()
-  const w = await startReplica(await openLog(disk, DEFAULT_LOG_OPTIONS))
+  const w = await startReplica(await openLog(disk))
   await runReplicaUntilIdle(w)
   w.entrySource.numbersToPropose = [1, 2]
   assert.equal(w.replica.runOnce(0), ITERATION_AWAITS_WRITE)
@@ -60,7 +59,7 @@ test('committed entries are applied while the next write is in progress', async 
 
 test('advancing only the commit index causes no disk write', async () => {
   const disk = memoryDisk()
-  const w = await startReplica(await openLog(disk, DEFAULT_LOG_OPTIONS))
+  const w = await startReplica(await openLog(disk))
   await runReplicaUntilIdle(w)
   const before = disk.writeCount
   w.entrySource.numbersToPropose = [1]
@@ -72,7 +71,7 @@ test('after a crash at any step, the recovered log is a prefix that includes all
   for (let stop = 0; stop < 12; stop++)
     for (const kept of [false, true]) {
       const disk = memoryDisk()
-      const w = await startReplica(await openLog(disk, DEFAULT_LOG_OPTIONS), {
+      const w = await startReplica(await openLog(disk), {
         snapshotLogBytes: 200,
       })
       w.entrySource.numbersToPropose = [1, 10, 100, 1000, 10_000]
@@ -86,7 +85,7 @@ test('after a crash at any step, the recovered log is a prefix that includes all
       }
       const applied = w.counter.sum
       const again = await startReplica(
-        await openLog(disk.crashAndReboot({ unsyncedWriteSurvives: () => kept }), DEFAULT_LOG_OPTIONS),
+        await openLog(disk.crashAndReboot({ unsyncedWriteSurvives: () => kept })),
       )
       await runReplicaUntilIdle(again)
       // The recovered counter must be the sum of a prefix of the proposed numbers: 0, 1, 11, 111, ...
@@ -100,7 +99,7 @@ test('after a crash at any step, the recovered log is a prefix that includes all
 
 test('a long log is compacted into a snapshot under load, and a restart resumes from it', async () => {
   const disk = memoryDisk()
-  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  const log = await openLog(disk)
   const w = await startReplica(log, { snapshotLogBytes: 4000 })
   await runReplicaUntilIdle(w)
   for (let i = 0; i < 40; i++) {
@@ -111,7 +110,7 @@ test('a long log is compacted into a snapshot under load, and a restart resumes 
   assert.ok(w.replica.snapshots.snapshotsTakenCount > 1)
   assert.ok(log.bytes < 4500, `${log.bytes} bytes of log`)
   assert.ok(log.firstIndex > 100)
-  const again = await startReplica(await openLog(disk.crashAndReboot(), DEFAULT_LOG_OPTIONS))
+  const again = await startReplica(await openLog(disk.crashAndReboot()))
   await runReplicaUntilIdle(again)
   assert.equal(again.counter.sum, 200)
   again.entrySource.numbersToPropose = [5]
@@ -121,19 +120,19 @@ test('a long log is compacted into a snapshot under load, and a restart resumes 
 
 test("a restart replays a log that is larger than the core's cache", async () => {
   const disk = memoryDisk()
-  const w = await startReplica(await openLog(disk, DEFAULT_LOG_OPTIONS))
+  const w = await startReplica(await openLog(disk))
   await runReplicaUntilIdle(w)
   w.entrySource.entrySizeBytes = 400_000
   w.entrySource.numbersToPropose = Array.from({ length: 30 }, () => 1)
   await runReplicaUntilIdle(w)
-  const again = await startReplica(await openLog(disk.crashAndReboot(), DEFAULT_LOG_OPTIONS))
+  const again = await startReplica(await openLog(disk.crashAndReboot()))
   await runReplicaUntilIdle(again)
   assert.equal(again.counter.sum, 30)
 })
 
 test('a failed write blocks the Raft loop until the log recovers', async () => {
   const disk = memoryDisk()
-  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  const log = await openLog(disk)
   const w = await startReplica(log)
   await runReplicaUntilIdle(w)
   w.entrySource.numbersToPropose = [1, 2]
@@ -164,7 +163,7 @@ test('a panic in the Raft core is thrown before that iteration writes or sends a
   })
   const sent: number[] = []
   const transport = { send: (_group: number, to: number) => void sent.push(to) }
-  const w = await startReplica(await openLog(disk, DEFAULT_LOG_OPTIONS), { core: breaking, transport })
+  const w = await startReplica(await openLog(disk), { core: breaking, transport })
   await runReplicaUntilIdle(w)
   const before = disk.writeCount
   w.entrySource.numbersToPropose = [1]
@@ -174,7 +173,7 @@ test('a panic in the Raft core is thrown before that iteration writes or sends a
 })
 
 test('proposals outside batches resolve as committed, rejected or unknown', async () => {
-  const w = await startReplica(await openLog(memoryDisk(), DEFAULT_LOG_OPTIONS))
+  const w = await startReplica(await openLog(memoryDisk()))
   assert.equal(await w.replica.propose(new Uint8Array(8)), 'refused')
   await runReplicaUntilIdle(w)
   const outcome = w.replica.propose(Uint8Array.of(9, 0, 0, 0, 0, 0, 0, 0))
@@ -187,7 +186,7 @@ test('proposals outside batches resolve as committed, rejected or unknown', asyn
 })
 
 test('Raft ticks follow the clock, and those missed during a long stall are dropped', async () => {
-  const w = await startReplica(await openLog(memoryDisk(), DEFAULT_LOG_OPTIONS))
+  const w = await startReplica(await openLog(memoryDisk()))
   await runReplicaUntilIdle(w)
   w.nowMs = 250
   await runReplicaUntilIdle(w)
@@ -202,7 +201,7 @@ test('on a real disk, the state survives repeated restarts', async () => {
   try {
     let expected = 0
     for (let run = 1; run <= 4; run++) {
-      const log = await openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS)
+      const log = await openLog(levelDbDisk(dir))
       const w = await startReplica(log, { snapshotLogBytes: 2000 })
       await runReplicaUntilIdle(w)
       assert.equal(w.counter.sum, expected)

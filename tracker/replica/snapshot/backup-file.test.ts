@@ -28,7 +28,6 @@ import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { directoryOf } from '../directory/directory.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
-import { DEFAULT_LOG_OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
@@ -85,7 +84,7 @@ const createSourceLog = async (): Promise<{ log: LogStore; store: Store }> => {
   writer.beginBatch(MEMBER_ID, 1, 1)
   writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 300)
   machine.apply(3, 1, batchEntry(1000, [writer.bytes()]))
-  const log = await openLog(memoryDisk(), DEFAULT_LOG_OPTIONS)
+  const log = await openLog(memoryDisk())
   const confState = {
     voters: [MEMBER_ID],
     learners: [],
@@ -118,7 +117,7 @@ async function* splitIntoPieces(bytes: Buffer, size = 1013): AsyncGenerator<Uint
 const NEW_HASH_KEY = [11, 12, 13, 14]
 
 const restoreIntoNewLog = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise<LogStore> => {
-  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  const log = await openLog(disk)
   await restoreBackup({
     log,
     openBackupStream: () => splitIntoPieces(file),
@@ -210,7 +209,7 @@ test('a restore detects bit flips, truncation and trailing bytes before it write
     const long = i % 3 === 2 ? Buffer.concat([short, random.bytes(1 + random.below(9))]) : short
     const disk = memoryDisk()
     await assert.rejects(restoreIntoNewLog(long, disk), BackupDamaged)
-    const log = await openLog(disk.crashAndReboot(), DEFAULT_LOG_OPTIONS)
+    const log = await openLog(disk.crashAndReboot())
     assert.deepEqual([log.encodedIdentity, log.snapshot], [null, null])
   }
 })
@@ -231,7 +230,7 @@ test('restoring into an initialized data directory is rejected', async () => {
 test('an interrupted restore prevents startup and can be repeated', async () => {
   const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   const disk = memoryDisk()
-  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  const log = await openLog(disk)
   const stop = restoreBackup({
     log,
     openBackupStream: () => splitIntoPieces(file),
@@ -247,7 +246,7 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
   })
   await assert.rejects(stop, /power cut/)
   const after = disk.crashAndReboot()
-  const again = await openLog(after, DEFAULT_LOG_OPTIONS)
+  const again = await openLog(after)
   const step = nextBootstrapStep({
     identity: decodeIdentity(again.encodedIdentity!, 2),
     name: 'r0',

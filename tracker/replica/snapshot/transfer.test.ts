@@ -9,7 +9,6 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { runReplicaUntilIdle, startReplica } from '../counter.case.ts'
 import { levelDbDisk } from '../log/leveldb.ts'
-import { DEFAULT_LOG_OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
@@ -34,7 +33,7 @@ import {
   verifyAndUnpackPart,
 } from './transfer.ts'
 
-const memoryLog = (): Promise<LogStore> => openLog(memoryDisk(), DEFAULT_LOG_OPTIONS)
+const memoryLog = (): Promise<LogStore> => openLog(memoryDisk())
 
 /** Returns chunks with distinct contents. */
 const makeDistinctChunks = (count: number, bytes: number): Uint8Array[] =>
@@ -113,7 +112,7 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
   test(`a receiver that stops after ${stop} parts keeps its old log and later gets the whole snapshot`, async () => {
     const dir = await mkdtemp(join(tmpdir(), 'skep-transfer-'))
     try {
-      const w = newTransferFixture(await memoryLog(), await openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS))
+      const w = newTransferFixture(await memoryLog(), await openLog(levelDbDisk(dir)))
       await w.receiverLog.append({ hardState: { term: 1, vote: 1, commit: 0 }, entries: [] })
       const record = await writeSnapshotToLog(w.senderLog, 9, makeDistinctChunks(20, 200))
       w.sender.queueSnapshotTransfer(2, encodeMsgSnap(record, 1))
@@ -122,7 +121,7 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
       while (w.sender.status(0)[0]?.state !== 'waiting' && w.resultsReportedToRaft.length === 0)
         await new Promise((resolve) => setImmediate(resolve))
       await w.receiverLog.close()
-      w.receiverLog = await openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS)
+      w.receiverLog = await openLog(levelDbDisk(dir))
       await w.receiver.stop()
       assert.deepEqual(w.receiverLog.hardState, { term: 1, vote: 1, commit: 0 })
       assert.equal(w.receiverLog.snapshot, null)
@@ -138,7 +137,7 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
         snapshot,
       })
       await w.receiverLog.close()
-      const again = await openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS)
+      const again = await openLog(levelDbDisk(dir))
       assert.equal(again.firstIndex, 10)
       assert.ok(
         (await readWholeSnapshot(again, again.snapshot!)).equals(
@@ -178,7 +177,7 @@ test('a snapshot that a newer one has replaced is not sent, and a corrupt one is
   w.sender.queueSnapshotTransfer(2, encodeMsgSnap(w.senderLog.snapshot!, 1))
   assert.ok(w.sender.nextDueMs() <= w.nowMs)
   const disk = memoryDisk()
-  const damaged = newTransferFixture(await openLog(disk, DEFAULT_LOG_OPTIONS), await memoryLog())
+  const damaged = newTransferFixture(await openLog(disk), await memoryLog())
   const record = await writeSnapshotToLog(damaged.senderLog, 9, makeDistinctChunks(3, 400))
   for (const blob of disk.snapshotFilesByName.values()) blob[300]! ^= 1
   damaged.sender.queueSnapshotTransfer(2, encodeMsgSnap(record, 1))
@@ -191,7 +190,7 @@ test('a snapshot that a newer one has replaced is not sent, and a corrupt one is
 
 test('a full disk at the receiver is reported and leaves no partial file', async () => {
   const disk = memoryDisk()
-  const w = newTransferFixture(await memoryLog(), await openLog(disk, DEFAULT_LOG_OPTIONS))
+  const w = newTransferFixture(await memoryLog(), await openLog(disk))
   const record = await writeSnapshotToLog(w.senderLog, 9, makeDistinctChunks(20, 200))
   w.sender.queueSnapshotTransfer(2, encodeMsgSnap(record, 1))
   w.beforePartDelivery = async () =>
@@ -264,7 +263,7 @@ test('removing a member cancels its transfer without telling Raft and lets the l
 
 test('an abandoned partial snapshot is deleted', async () => {
   const disk = memoryDisk()
-  const w = newTransferFixture(await memoryLog(), await openLog(disk, DEFAULT_LOG_OPTIONS))
+  const w = newTransferFixture(await memoryLog(), await openLog(disk))
   w.sender.queueSnapshotTransfer(
     2,
     encodeMsgSnap(await writeSnapshotToLog(w.senderLog, 9, makeDistinctChunks(20, 200)), 1),

@@ -5,12 +5,7 @@ import { test } from 'node:test'
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { type Crash, VirtualDisk } from '@skep/testing/sim/disk.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import {
-  DEFAULT_LOG_OPTIONS,
-  makeEntries,
-  registerLogTests,
-  SINGLE_VOTER_CONF_STATE,
-} from '../../replica/log/log.case.ts'
+import { makeEntries, registerLogTests, SINGLE_VOTER_CONF_STATE } from '../../replica/log/log.case.ts'
 import type { LogStore } from '../../replica/log/log.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { simulatedLogDisk } from './disk.ts'
@@ -70,7 +65,7 @@ test('after a crash at any point, the log opens with all synced entries', async 
     let written = 0
     let how: Crash = 'process'
     for (let startCount = 1; startCount <= 4; startCount++) {
-      const opening = openLog(simulatedLogDisk(disk, 'm1'), DEFAULT_LOG_OPTIONS)
+      const opening = openLog(simulatedLogDisk(disk, 'm1'))
       let log: LogStore | null = null
       opening.then((l) => (log = l)).catch(() => {})
       while (clock.runNextEvent()) await flushMicrotasks()
@@ -94,11 +89,11 @@ test("the log's format file, left unsynced by a killed process, is synced by the
   const random = new Random(3)
   const clock = new VirtualClock()
   const first = new VirtualDisk(clock, random, DISK_LATENCY)
-  void openLog(simulatedLogDisk(first, 'm1'), DEFAULT_LOG_OPTIONS).catch(() => {})
+  void openLog(simulatedLogDisk(first, 'm1')).catch(() => {})
   await flushMicrotasks()
   // The process is killed before the format file is synced. The next one still sees it in the page cache.
   const second = first.crash('process')
-  const opening = openLog(simulatedLogDisk(second, 'm1'), DEFAULT_LOG_OPTIONS)
+  const opening = openLog(simulatedLogDisk(second, 'm1'))
   while (clock.runNextEvent()) await flushMicrotasks()
   const log = await opening
   const appending = log.append({
@@ -108,12 +103,10 @@ test("the log's format file, left unsynced by a killed process, is synced by the
   while (clock.runNextEvent()) await flushMicrotasks()
   await appending
   let openError: unknown = null
-  const opened = openLog(simulatedLogDisk(second.crash('power'), 'm1'), DEFAULT_LOG_OPTIONS).catch(
-    (error: unknown) => {
-      openError = error
-      return null
-    },
-  )
+  const opened = openLog(simulatedLogDisk(second.crash('power'), 'm1')).catch((error: unknown) => {
+    openError = error
+    return null
+  })
   while (clock.runNextEvent()) await flushMicrotasks()
   assert.equal((await opened)?.lastIndex, 2, String(openError))
 })

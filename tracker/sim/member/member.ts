@@ -185,7 +185,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   private async run(): Promise<void> {
     const { environment, network, swarmMachine } = this
     environment.sharedServingState.setState(STARTING)
-    const log = logWithInjectedBug(environment.injectedBug, await openLog(environment.disk, { group: 0 }))
+    const log = logWithInjectedBug(environment.injectedBug, await openLog(environment.disk))
     this.log = log
     this.bootstrap = createBootstrapFlowForNode(
       environment,

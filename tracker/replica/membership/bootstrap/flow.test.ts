@@ -4,7 +4,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { DEFAULT_LOG_OPTIONS } from '../../log/log.case.ts'
 import type { LogStore } from '../../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../../log/memory.ts'
 import { openLog } from '../../log/store.ts'
@@ -91,7 +90,7 @@ class TestCluster {
     const life = ++r.processGeneration
     r.identity = null
     r.startupErrorMessage = ''
-    const log = await Promise.race([openLog(r.disk, DEFAULT_LOG_OPTIONS), r.killSignal.promise])
+    const log = await Promise.race([openLog(r.disk), r.killSignal.promise])
     if (log === null) return
     r.log = log
     const isAlive = (): boolean => r.processGeneration === life
