@@ -22,7 +22,7 @@ import { dirname, join, resolve } from 'node:path'
 import { ExitError } from '@skep/runtime/command.ts'
 import { IO, NO_PERMISSION, TEMPORARY, USAGE } from '@skep/runtime/exit-codes.ts'
 import { checkLogFormat } from '../replica/log/format.ts'
-import { LogFormatUnsupported } from '../replica/log/log.ts'
+import { LogDamaged, LogFormatUnsupported } from '../replica/log/log.ts'
 
 /** The data directory cannot be used. The message gives the path, the cause and the remedy. */
 export class DataDirError extends ExitError {}
@@ -73,6 +73,7 @@ export function prepareDataDir(path: string): { readonly restrictedPathCount: nu
   } catch (error) {
     // The exit code must not be IO, because the operator would then replace the intact volume.
     if (error instanceof LogFormatUnsupported) throw new DataDirError(error.message, USAGE)
+    if (error instanceof LogDamaged) throw new DataDirError(error.message, IO)
     throw toDataDirError(path, at, error)
   }
 }

@@ -1,7 +1,7 @@
 // LogDisk on a real file system. Rejects a directory with a different
 // format or store, or with a missing format file. Layout:
 //
-//   FORMAT        format version and store name; written once, before everything else
+//   FORMAT        format version, store name and checksum; written once, before everything else
 //   owner         pid, host and start time of the process that uses the log; the lock is in store/
 //   checkpoint    checkpoint of the last synced write: two 64-byte slots, overwritten in place
 //   store/        the key-value store

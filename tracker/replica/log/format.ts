@@ -2,18 +2,28 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { LogFormatUnsupported } from './log.ts'
+import { crc32 } from 'node:zlib'
+import { LogDamaged, LogFormatUnsupported } from './log.ts'
 
-export const FORMAT_FILE_CONTENTS = 'skep log 2 classic-level\n'
+/** Returns a format's name followed by its CRC-32, which distinguishes another release's file from damage. */
+export const formatFileOf = (name: string): string => `${name} ${crc32(name)}\n`
 
-/** Returns true if `dir` has a format file. Throws LogFormatUnsupported if it names another format. */
+export const FORMAT_FILE_CONTENTS = formatFileOf('skep log 2 classic-level')
+
+/**
+ * Returns true if `dir` has a format file. Throws LogFormatUnsupported if it names another format, and
+ * LogDamaged if its checksum is wrong.
+ */
 export function checkLogFormat(dir: string): boolean {
   const path = join(dir, 'FORMAT')
   if (!existsSync(path)) return false
   const found = readFileSync(path, 'utf8')
   if (found === FORMAT_FILE_CONTENTS) return true
+  const isOfOldRelease = found.startsWith('skep log 1 ')
+  if (!isOfOldRelease && found !== formatFileOf(found.slice(0, found.lastIndexOf(' '))))
+    throw new LogDamaged(`${dir}, file FORMAT`, 'the checksum of the FORMAT file does not match')
   throw new LogFormatUnsupported(
-    found.startsWith('skep log 1 ')
+    isOfOldRelease
       ? `${dir} was written by Skep 0.5.0 or older, and this release cannot read it. Nothing was changed. ` +
           'To keep the data, start 0.5.0 on it and run `skep ctl snapshot save FILE --with-credentials`. Then ' +
           'run `skep ctl snapshot restore FILE` with this release and an empty --data-dir. To start without ' +

@@ -6,6 +6,7 @@ import { cp, mkdtemp, readdir, readFile, rm, stat, truncate, writeFile } from 'n
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { FORMAT_FILE_CONTENTS, formatFileOf } from './format.ts'
 import { levelDbDisk } from './leveldb.ts'
 import { describeLog, makeEntries, registerLogTests, SINGLE_VOTER_CONF_STATE } from './log.case.ts'
 import type { LogStore } from './log.ts'
@@ -150,12 +151,14 @@ test('a missing file is either harmless or detected', () =>
     }
   }))
 
-test('a directory with another format is rejected', () =>
+test('a directory with another format is rejected, and a flipped bit in the format counts as damage', () =>
   withTempDir(async (dir) => {
     const log = await openLog(levelDbDisk(dir))
     await log.close()
-    await writeFile(join(dir, 'FORMAT'), 'skep log 9 classic-level\n')
+    await writeFile(join(dir, 'FORMAT'), formatFileOf('skep log 9 classic-level'))
     await assert.rejects(openLog(levelDbDisk(dir)), LogFormatUnsupported)
+    await writeFile(join(dir, 'FORMAT'), FORMAT_FILE_CONTENTS.replace('2', '3'))
+    await assert.rejects(openLog(levelDbDisk(dir)), LogDamaged)
   }))
 
 test('a directory of release 0.5.0 is left unchanged, and the error says how to migrate', () =>
