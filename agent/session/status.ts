@@ -27,6 +27,8 @@ import type { TorrentRecord } from './state/state-store.ts'
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_LISTED_PARTIAL_PIECES = 1000
 const MAX_UINT8 = 255
+/** The longest estimate that is shown. qBittorrent has the same limit. */
+const MAX_SECONDS_LEFT = 100 * 86_400
 
 /** Returns how many bytes between the torrent offsets `from` and `to` lie in verified pieces. */
 function verifiedBytes({ pieceLengthBytes }: Contents, have: Uint8Array, from: number, to: number): number {
@@ -123,7 +125,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     upBytesPerSecond: Math.round(up),
     seeders: working.length === 0 ? null : Math.max(...working.map(({ seeders }) => seeders)),
     leechers: working.length === 0 ? null : Math.max(...working.map(({ leechers }) => leechers)),
-    secondsLeft: state === 'downloading' && down > 0 ? Math.ceil(bytesLeft / down) : null,
+    secondsLeft: state === 'downloading' ? estimateSecondsLeft(bytesLeft, down) : null,
     addedAt: record.addedAt,
     completedAt: record.completedAt,
     private: contents?.private ?? false,
@@ -146,6 +148,12 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     lastActiveAt: activity.lastActiveAt,
   }
 }
+
+/** Returns null if the download has stalled. Its average rate then approaches 0 without reaching it. */
+export const estimateSecondsLeft = (bytesLeft: number, bytesPerSecond: number): number | null =>
+  bytesPerSecond >= 1 && bytesLeft / bytesPerSecond <= MAX_SECONDS_LEFT
+    ? Math.ceil(bytesLeft / bytesPerSecond)
+    : null
 
 /** Returns the total size of the pieces that are wanted but not yet downloaded. */
 function missingWantedBytes(
