@@ -16,6 +16,7 @@ import type { AddResult, CommandInput, ExportResult, PublishResult } from '@skep
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { formatCount } from '@skep/wire/format.ts'
+import { formatPublishReport } from './reachability.ts'
 import { type AgentSubcommand, type CommandContext, findTorrent, resolvePathForAgent } from './subcommand.ts'
 import { waitForTorrentsToFinish } from './watch.ts'
 
@@ -267,6 +268,7 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<vo
     },
   )
   reportOmittedPasskeyFields(context, published)
+  if (!json) printToStderr(formatPublishReport(published).join('\n'))
   printResult(published, `${published.infoHash}\n${published.magnet}\n${published.torrent}`)
 }
 

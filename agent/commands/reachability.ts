@@ -1,8 +1,10 @@
-// Formats the agent's reachability for the terminal.
+// Formats for the terminal who can reach the agent and the torrents that it publishes.
 
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
+import type { PublishReport } from '@skep/wire/agent/control.ts'
 import type { Reachability, ReachabilityState } from '@skep/wire/agent/reachability.ts'
+import { formatNumber } from '@skep/wire/format.ts'
 
 const TEXTS: Readonly<Record<ReachabilityState, readonly [verdict: string, advice: string]>> = {
   reachable: ['working', 'A peer has connected from the Internet.'],
@@ -45,4 +47,24 @@ export function formatReachability(
     TEXTS[state][1].replace(/--([a-z-]+)/, (_, flag: string) => agentOptionName(flag, isUnderStart)),
   ]
   return lines.flatMap((line) => (line ? sanitizeForTerminal(line) : [])).join('\n')
+}
+
+const AUDIENCE_TEXTS = {
+  machine: 'Only programs on this machine can download with this link.',
+  network: 'Devices on this network can download with this link.',
+  everyone: 'Everyone who has this link can download.',
+}
+const MAX_SKIPPED_PATHS_SHOWN = 10
+
+/** Returns the lines that `skep share` and `skep agent publish` print beside a link. */
+export function formatPublishReport({ audience, dht, skipped, skippedCount }: PublishReport): string[] {
+  const shown = skipped.slice(0, MAX_SKIPPED_PATHS_SHOWN).map(sanitizeForTerminal)
+  if (skippedCount > shown.length) shown.push(`${formatNumber(skippedCount - shown.length)} more`)
+  return [
+    AUDIENCE_TEXTS[audience],
+    dht
+      ? 'It is announced on the public DHT, so people elsewhere may find and download it without the link.'
+      : 'It is not announced on the public DHT.',
+    ...(skippedCount > 0 ? [`Skipped hidden files, system files and links: ${shown.join(', ')}`] : []),
+  ]
 }

@@ -1,12 +1,19 @@
 // Runs `skep agent`, a headless BitTorrent client that is controlled through its control port. Any startup
 // failure ends the process with a message and a specific exit code.
 
-import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { ExitError, newCommand } from '@skep/runtime/command.ts'
-import { INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import {
+  INTERNAL,
+  INTERRUPTED,
+  IO,
+  NO_PERMISSION,
+  OK,
+  TEMPORARY,
+  UNAVAILABLE,
+} from '@skep/runtime/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { addFlags, resolveConfig } from '@skep/runtime/options/flags.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
@@ -15,7 +22,7 @@ import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbag
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { SUBCOMMANDS } from '../commands/commands.ts'
 import { formatPairingInstructions } from '../commands/pair.ts'
-import { DataDirInUseError, openAgent } from '../startup/agent.ts'
+import { DataDirInUseError, openAgent, readPackageVersion } from '../startup/agent.ts'
 import {
   AGENT_OPTION_TABLE,
   colocatedAnnounceUrls,
@@ -96,7 +103,7 @@ function logFatalAndGetExitCode(error: unknown, log: Logger): number {
   const { code, syscall, message } = error as NodeJS.ErrnoException
   if (error instanceof ForcedExitError) {
     log.fatal(message)
-    return OK + 130
+    return INTERRUPTED
   }
   if (error instanceof PortInUseError) {
     log.fatal(message)
@@ -113,6 +120,3 @@ function logFatalAndGetExitCode(error: unknown, log: Logger): number {
   log.fatal({ err: error }, 'the agent crashed; please report this bug')
   return INTERNAL
 }
-
-const readPackageVersion = (): string =>
-  JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8')).version

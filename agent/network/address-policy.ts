@@ -19,6 +19,7 @@ const parseIpAddress = (address: string): Uint8Array | null => parseIPv4(address
 const HOST_NAME_PATTERN = /^(?=.{1,253}$)([\w-]+\.)*[a-z][\w-]*\.?$/i
 /** Matches a name that only a local network resolves: one label, or a suffix for private use. */
 const LOCAL_NAME_PATTERN = /^[^.]+\.?$|\.(local|localdomain|internal|lan|home|home\.arpa|svc)\.?$/i
+const LOCALHOST_PATTERN = /(^|\.)localhost\.?$/i
 
 const LOCALITY_RANK_BY_SCOPE: Readonly<Record<Scope, number>> = {
   global: 0,
@@ -40,6 +41,12 @@ export const maySourceAdvertisePeer = (source: string, peer: string, isConfigure
   const locality = LOCALITY_RANK_BY_SCOPE[scopeOf(peer)]
   const sourceScope = HOST_NAME_PATTERN.test(source) ? scopeOfName : scopeOf(source.split('%')[0]!)
   return locality <= LOCALITY_RANK_BY_SCOPE[sourceScope] && locality < LOCALITY_RANK_BY_SCOPE.multicast
+}
+
+/** Returns the scope of an address. For a host name, returns the scope that its form suggests. */
+export function scopeOfHost(host: string): Scope {
+  if (!HOST_NAME_PATTERN.test(host)) return scopeOf(host)
+  return LOCALHOST_PATTERN.test(host) ? 'loopback' : LOCAL_NAME_PATTERN.test(host) ? 'private' : 'global'
 }
 
 /** A URL's host, without brackets, and its port. */
@@ -167,7 +174,7 @@ export function newAddressPolicy(
     rejectionReason,
     async resolveAllowedAddresses(hostPort) {
       // `localhost` is loopback by definition (RFC 6761), so the rules apply to it even with a proxy.
-      const isLocalhost = /(^|\.)localhost\.?$/i.test(hostPort.host)
+      const isLocalhost = LOCALHOST_PATTERN.test(hostPort.host)
       const host = isLocalhost && !network.isDirect ? '127.0.0.1' : hostPort.host
       if (!network.isUp && scopeOf(host) !== 'loopback')
         return { ok: false, reason: `the interface ${network.interfaceName} is down` }

@@ -11,7 +11,7 @@ import type {
   Settings,
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
-import { publicUrl, shareableUrl, skepPasskeyOf, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
+import { shareableUrl, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { TransferTotals } from '../engine/peer-manager.ts'
 import { newAddressPolicy } from '../network/address-policy.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
@@ -21,15 +21,15 @@ import { exportForSharing } from './export.ts'
 import { importTorrent } from './import.ts'
 import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
 import { tiersByAnnounceUrl } from './policy/tracker-edits.ts'
+import { publishPath } from './publish.ts'
 import { downloadForPublishing } from './publish-url.ts'
 import type { Session } from './session.ts'
-import { readTorrent, resolveTorrentSource } from './sources.ts'
+import { resolveTorrentSource } from './sources.ts'
 import { CommandError } from './state/command-error.ts'
 import type { ControlledAgent, ControlPortCommandName, MediaFile } from './state/controlled-agent.ts'
 import { parsePeerAddress } from './state/priorities.ts'
 import type { PublishDirOrigin } from './state/state-store.ts'
 import { summarizeKeptFiles } from './status.ts'
-import { distinctApiEndpoints, reportPublishedTorrent } from './tracker-api.ts'
 
 type SessionCommand = Exclude<Command, { command: ControlPortCommandName }>
 type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
@@ -373,7 +373,6 @@ export class CommandHandler implements ControlledAgent {
         ? (context.extraTrackerUrls[this.maskedTrackerUrls.indexOf(url)] ?? url)
         : url,
     )
-    const trackerUrls = trackers.length > 0 ? trackers : context.extraTrackerUrls
     const path = await allowedPaths.resolveAllowedPath(command.path)
     if (await allowedPaths.boundary.containsAgentDataDir(path))
       throw new CommandError(
@@ -381,57 +380,16 @@ export class CommandHandler implements ControlledAgent {
         `cannot publish ${command.path}: it contains Skep's data directory, with its secret keys`,
       )
     if (!existsSync(path)) throw new CommandError('unknown', `${command.path}: no such file or directory`)
-    const writer = session.torrents.values().find(({ fileManager }) => fileManager?.isDownloadingInto(path))
-    if (writer !== undefined)
-      throw new CommandError(
-        'impossible',
-        `cannot publish ${command.path}: ${writer.record.name} is still downloading there. Wait until it is complete, or remove it`,
-      )
-    const hashingStartedAtMs = Date.now()
-    const created = await createTorrent({
+    const { signal, trackerApiUrls } = this.options
+    return await publishPath(session, {
       ...command,
       path,
+      trackers,
+      origin,
+      trackerApiUrls,
+      signal,
       onProgress,
-      signal: this.options.signal,
-      hashPool: context.peerManager.disk.hashPool,
-      createdBy: `Skep ${context.version}`,
-      createdAtUnixSeconds: Math.floor(context.now() / 1000),
     })
-    if (!created.ok) throw new CommandError('impossible', created.reason)
-    const original = {
-      bytes: created.torrentFileBytes,
-      contents: created.metainfo,
-      trackerTiers: trackerUrls.map((url) => [url]),
-      isCreatedByThisAgent: true,
-    }
-    const { bytes, ...sharing } = exportForSharing(original, command.passkeys)
-    // Store Skep tracker URLs without their passkeys. Each announce takes the passkey from the agent's
-    // current options, so a renewed passkey takes effect.
-    const tiers = trackerUrls.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
-    const found = { ...readTorrent(bytes), tiers }
-    const { infoHash, known } = await session.add(
-      found,
-      {
-        folder: created.seedDirectory,
-        published: true,
-        customPaths: created.customPaths,
-        trackers,
-        origin,
-      },
-      { hashingStartedAtMs },
-    )
-    // The user will share the stored .torrent file, whose path this command returns. If the torrent was added
-    // earlier, that file may contain passkeys, so overwrite it with the version made for sharing.
-    if (known) await context.recordStore.saveTorrentFile(infoHash, bytes)
-    // Wait until the torrent is seeding before its link is handed out.
-    const entry = session.requireTorrent(infoHash)
-    await entry.startOrStopAsConfigured()
-    const { state, problem } = entry.toStatusRow()
-    if (state === 'failed')
-      throw new CommandError('impossible', `cannot seed ${command.path} as ${infoHash}: ${problem}`)
-    const localServices = trackers.length > 0 ? [] : this.options.trackerApiUrls
-    reportPublishedTorrent(context, distinctApiEndpoints(localServices, trackerUrls), created.metainfo)
-    return { ...sharing, infoHash, torrent: context.recordStore.torrentFilePath(infoHash) }
   }
 
   private async setRateLimits({ torrents, peer, down, up }: CommandOf<'limit'>): Promise<CommandResult> {

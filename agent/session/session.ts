@@ -78,8 +78,8 @@ export class Session {
     this.activeRateLimits = activeLimitsAt(settingsStore.settings, new Date(context.now()))
   }
 
-  /** Loads all torrents. They then start one at a time in the background. */
-  async loadAndStartTorrents(): Promise<void> {
+  /** Loads all torrents, with `overrides` in each record. They then start one at a time in the background. */
+  async loadAndStartTorrents(overrides: Partial<TorrentRecord> = {}): Promise<void> {
     const { log, recordStore } = this.context
     this.tick()
     const all = await recordStore.loadAll((path, reason) =>
@@ -90,7 +90,7 @@ export class Session {
       try {
         const contents =
           bytes === null ? null : readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS).file!.contents
-        const entry = new TorrentHandle(record, contents, this.context)
+        const entry = new TorrentHandle({ ...record, ...overrides }, contents, this.context)
         await entry.fileManager?.loadOwnershipLedger()
         this.torrents.set(record.infoHash, entry)
       } catch (error) {

@@ -6,7 +6,7 @@ import { setTimeout } from 'node:timers/promises'
 import type { Command } from '@skep/wire/agent/control.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
-import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
+import { type Magnet, magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { type AddressPolicy, maySourceAdvertisePeer, newAddressPolicy } from '../network/address-policy.ts'
 import { fetchWithLimits } from '../network/fetch.ts'
@@ -55,6 +55,7 @@ type AddCommandSource = Extract<Command, { command: 'add' }>['source']
 export async function resolveTorrentSource(
   source: AddCommandSource,
   { network, userAgent }: Pick<SessionContext, 'network' | 'userAgent'>,
+  signal?: AbortSignal,
 ): Promise<TorrentSource> {
   switch (source.kind) {
     case 'magnet':
@@ -65,6 +66,7 @@ export async function resolveTorrentSource(
       return await fetchTorrentFromUrl(source.url, {
         addressPolicy: newAddressPolicy([source.url], network),
         userAgent,
+        ...(signal && { signal }),
       })
   }
 }
@@ -159,10 +161,15 @@ export async function fetchExactSource(
 }
 
 /** Parses a magnet link. Throws a `malformed` error if it is invalid. */
-export function parseMagnetLink(link: string): TorrentSource {
+export function requireMagnet(link: string): Magnet {
   const read = readMagnet(link)
   if (!read.ok) throw new CommandError('malformed', `invalid magnet link: ${read.reason}`)
-  const { infoHashV1, infoHashV2, name, trackers, webSeeds } = read.magnet
+  return read.magnet
+}
+
+/** Like `requireMagnet`, but returns the link as the source of a torrent. */
+export function parseMagnetLink(link: string): TorrentSource {
+  const { infoHashV1, infoHashV2, name, trackers, webSeeds } = requireMagnet(link)
   const tiers = trackers.map((url) => [url])
   return { infoHashV1, infoHashV2, name, tiers, webSeeds, link, file: null }
 }

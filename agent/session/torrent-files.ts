@@ -64,7 +64,7 @@ export class TorrentFiles {
       // so that other torrents do not change or delete them before this one starts.
       ledger.setTentativePaths(
         folder,
-        await preferredFilePaths(ledger.contents, folder, this.owner.record.customPaths),
+        await preferredFilePaths(ledger.contents, folder, this.owner.record),
         'published',
       )
       ledger.hasFinalPaths = true
@@ -132,7 +132,7 @@ export class TorrentFiles {
   /** True if the directory `root` has an entry with the name of the torrent's file or top-level directory. */
   async isNameTakenIn(root: string): Promise<boolean> {
     if (!(await exists(root))) return false
-    const [first] = await preferredFilePaths(this.ledger.contents, root, this.owner.record.customPaths)
+    const [first] = await preferredFilePaths(this.ledger.contents, root, this.owner.record)
     return await exists(join(root, firstPathComponent(first!)))
   }
 
@@ -159,7 +159,7 @@ export class TorrentFiles {
     await onPlanned(
       await validatedPathForNewName(
         folder,
-        await preferredFilePaths(this.ledger.contents, folder, this.owner.record.customPaths),
+        await preferredFilePaths(this.ledger.contents, folder, this.owner.record),
         file,
         name,
       ),

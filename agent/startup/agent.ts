@@ -1,6 +1,7 @@
 // Starts and stops a complete agent, from its directories to its control port. Only one agent can use a data
 // directory at a time.
 
+import { readFileSync } from 'node:fs'
 import { realpath } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
@@ -12,6 +13,7 @@ import { Session } from '../session/session.ts'
 import { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { agentStoppingError } from '../session/state/errors.ts'
 import { SettingsStore } from '../session/state/settings.ts'
+import type { TorrentRecord } from '../session/state/state-store.ts'
 import { rejectOlderState } from '../session/state/upgrade.ts'
 import { distinctApiEndpoints, startReportingAgentName } from '../session/tracker-api.ts'
 import { isWithin, watchPublishFolder } from '../session/watchers/publish-dir.ts'
@@ -70,30 +72,10 @@ function directoryBoundaryOf({ config, colocatedCluster }: StartupContext): Writ
 export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'>): Promise<RunningAgent> {
   const context: StartupContext = { ...options, shutdownCleanups: [] }
   const { config, shutdownCleanups } = context
-  const { dataDir } = config
-  const stop = async (): Promise<void> => {
-    for (const end of shutdownCleanups.splice(0).reverse()) await end()
-  }
+  const stop = (): Promise<void> => runShutdownCleanups(context)
   try {
-    await rejectOlderState(dataDir)
-    await makePrivateFolder(dataDir)
-    await makeFolder(resolve(config.downloadDir))
-    const unlock = lockDataDir(dataDir)
-    if (unlock === null)
-      throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
-    shutdownCleanups.push(unlock)
-
-    const boundary = directoryBoundaryOf(context)
-    const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
-    const settingsStore = await SettingsStore.load(config, allowedPaths, options.log)
-    const { listenPort, dht, encryption } = settingsStore.settings
-    const shared = await openSharedServices(
-      { ...context, config: { ...config, listenPort, dht, encryption } },
-      boundary,
-    )
-    const session = new Session(shared, settingsStore, allowedPaths)
-    await session.loadAndStartTorrents()
-    shutdownCleanups.push(() => session.stop())
+    const session = await openSession(context)
+    const { context: shared, allowedPaths, settingsStore } = session
     if (config.qbittorrentApi)
       await allowedPaths.resolveGivenDirs(
         [...session.torrents.values()].flatMap(({ record }) => record.givenFolders),
@@ -117,6 +99,44 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
     throw error
   }
 }
+
+/**
+ * Starts the part of an agent that transfers torrents. `overrides` applies to the record of each saved torrent.
+ * The caller must call `runShutdownCleanups`, even if this rejects.
+ */
+export async function openSession(
+  context: StartupContext,
+  overrides: Partial<TorrentRecord> = {},
+): Promise<Session> {
+  const { config, log, shutdownCleanups } = context
+  const { dataDir } = config
+  await rejectOlderState(dataDir)
+  await makePrivateFolder(dataDir)
+  await makeFolder(resolve(config.downloadDir))
+  const unlock = lockDataDir(dataDir)
+  if (unlock === null) throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
+  shutdownCleanups.push(unlock)
+
+  const boundary = directoryBoundaryOf(context)
+  const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
+  const settingsStore = await SettingsStore.load(config, allowedPaths, log)
+  const { listenPort, dht, encryption } = settingsStore.settings
+  const shared = await openSharedServices(
+    { ...context, config: { ...config, listenPort, dht, encryption } },
+    boundary,
+  )
+  const session = new Session(shared, settingsStore, allowedPaths)
+  await session.loadAndStartTorrents(overrides)
+  shutdownCleanups.push(() => session.stop())
+  return session
+}
+
+export async function runShutdownCleanups({ shutdownCleanups }: StartupContext): Promise<void> {
+  for (const end of shutdownCleanups.splice(0).reverse()) await end()
+}
+
+export const readPackageVersion = (): string =>
+  JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8')).version
 
 /** Starts the datasets in `--dataset-dir`. Returns null if that option is not set. */
 async function openDatasets(

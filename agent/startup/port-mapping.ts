@@ -2,7 +2,6 @@
 
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { PCP_NONCE_BYTES } from '@skep/wire/net/pcp.ts'
 import { watchNetworkChanges } from '../discovery/network-changes.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
@@ -35,7 +34,7 @@ export async function startPortMapper(
   peerManager.connectionManager.onTcpAccepted = (address) => mapper.recordIncomingConnection(address)
   const refresh = (): void => mapper.refreshNow()
   shutdownCleanups.push(() => mapper.stop(), watchNetworkChanges(refresh), network.onChange(refresh))
-  await Promise.race([mapper.firstAttemptEnded, sleep(STARTUP_WAIT_MS, null, { ref: false })])
+  await mapper.waitForFirstAttempt(STARTUP_WAIT_MS)
   return mapper
 }
 

@@ -10,7 +10,9 @@ export const USAGE = 64
  * running replica. The cluster continues without it, and restarting will not help.
  */
 export const COPY = 65
-/** A resource is unavailable, such as a port in use or an unreachable control API. */
+/** A file or directory that the command line names does not exist. */
+export const NO_INPUT = 66
+/** A resource is unavailable, such as a port in use, an unreachable control API or a torrent's peers. */
 export const UNAVAILABLE = 69
 /** A bug, or a panic in the Raft core. Nothing from the failed step was stored or sent. */
 export const INTERNAL = 70
@@ -26,17 +28,22 @@ export const NO_PERMISSION = 77
  */
 export const REMOVED = 78
 
+/** A signal ended the command before it was done. Shells report SIGINT in the same way. */
+export const INTERRUPTED = 130
+
 const EXIT_CODES: readonly (readonly [number, string])[] = [
   [OK, 'done'],
   [FAILURE, 'failed; the reason is on stderr'],
-  [USAGE, 'invalid flag, environment variable or configuration file'],
+  [USAGE, 'invalid flag, link, environment variable or configuration file'],
   [COPY, 'the data directory is an outdated copy, or a copy of one that is in use'],
-  [UNAVAILABLE, 'a port is in use, or the control API is unreachable'],
+  [NO_INPUT, 'a file or directory does not exist'],
+  [UNAVAILABLE, 'a port is in use, the control API is unreachable, or a download has no peers'],
   [INTERNAL, 'internal error, or a panic in the Raft core'],
   [IO, 'disk error, corrupt log, or the data directory is in use'],
   [TEMPORARY, 'temporary failure: the disk is full, or the outcome of the operation is unknown'],
-  [NO_PERMISSION, 'no permission to write to the data directory'],
+  [NO_PERMISSION, 'no permission for a file or directory'],
   [REMOVED, 'the replica was removed from its cluster'],
+  [INTERRUPTED, 'interrupted before it was done'],
 ]
 
 /** Returns the exit code section for help texts. */

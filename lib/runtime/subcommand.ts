@@ -93,4 +93,4 @@ function addSubcommand(
   return command
 }
 
-const appendValue = (value: string, before: string[] = []): string[] => [...before, value]
+export const appendValue = (value: string, before: string[] = []): string[] => [...before, value]

@@ -50,7 +50,7 @@ test('does not repeat a request at once when the router grants another port each
     onMappingChange: (mapping) => network.setExternalPort(6881, mapping?.tcpPort),
   })
   network.onChange(() => mapper.refreshNow())
-  await mapper.firstAttemptEnded
+  await mapper.waitForFirstAttempt(60_000)
   await setImmediate()
   await mapper.stop()
   assert.equal(network.announcedPort(6881, '11.0.0.1'), 50_001)

@@ -66,9 +66,9 @@ export class PortMapper {
     this.loopEnded = this.runUntilStopped()
   }
 
-  /** Resolves when the first attempt to map the port has ended. */
-  get firstAttemptEnded(): Promise<void> {
-    return this.firstAttempt.promise
+  /** Resolves when the first attempt to map the port has ended, or after `timeoutMs`. */
+  waitForFirstAttempt(timeoutMs: number): Promise<void> {
+    return Promise.race([this.firstAttempt.promise, sleep(timeoutMs, undefined, { ref: false })])
   }
 
   /** Returns the same object until something changes, so that state patches do not resend it. */

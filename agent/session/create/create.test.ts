@@ -52,21 +52,29 @@ test('matches the info-hashes that libtorrent and mktorrent compute for the same
   assert.deepEqual(await hashes('v1'), ['6128379fbbc722cc4859db61d1d156833cb9152a', undefined])
 })
 
-test('skips symbolic links, and includes hidden and system files only on request', async () => {
+test('skips symbolic links, and includes hidden files, system files and keys only on request', async () => {
   writeTestFile('mixed/kept', 5)
   writeTestFile('mixed/.hidden', 5)
   writeTestFile('mixed/.folder/in-it', 5)
   writeTestFile('mixed/Thumbs.db', 5)
+  writeTestFile('mixed/skep-data/network.key', 5)
   symlinkSync('/etc/passwd', join(folder, 'mixed/link'))
   const names = async (includeHiddenFiles: boolean): Promise<unknown> => {
-    const { metainfo, skippedEntryCount } = await createTestTorrent({
+    const { metainfo, skipped } = await createTestTorrent({
       path: join(folder, 'mixed'),
       includeHiddenFiles,
     })
-    return [skippedEntryCount, ...metainfo.files.map(({ path }) => path.join('/'))]
+    return [skipped, ...metainfo.files.map(({ path }) => path.join('/'))]
   }
-  assert.deepEqual(await names(false), [4, 'kept'])
-  assert.deepEqual(await names(true), [1, '.folder/in-it', '.hidden', 'Thumbs.db', 'kept'])
+  assert.deepEqual(await names(false), [['.folder', '.hidden', 'Thumbs.db', 'link', 'skep-data'], 'kept'])
+  assert.deepEqual(await names(true), [
+    ['link'],
+    '.folder/in-it',
+    '.hidden',
+    'Thumbs.db',
+    'kept',
+    'skep-data/network.key',
+  ])
 })
 
 test('stores the name, trackers and web seeds, and maps a renamed torrent to its source files', async () => {

@@ -55,8 +55,8 @@ export type CreatedTorrent = {
    * are used as they are, without sanitizing.
    */
   readonly customPaths: Readonly<Record<number, string>>
-  /** Number of skipped entries, such as hidden files and links. */
-  readonly skippedEntryCount: number
+  /** The paths that were left out, such as hidden files and links. */
+  readonly skipped: readonly string[]
 }
 
 const MAX_OPEN_FILES = 64
@@ -78,9 +78,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   const sources = await listSourceFiles(path, options.includeHiddenFiles ?? false)
   const sizeBytes = sources.files.reduce((sum, { lengthBytes }) => sum + lengthBytes, 0)
   if (sizeBytes === 0)
-    throw new InvalidSourceError(
-      `${path}: no data to publish${formatSkippedCount(sources.skippedEntryCount)}`,
-    )
+    throw new InvalidSourceError(`${path}: no data to publish${formatSkippedCount(sources.skipped.length)}`)
   const pieceLengthBytes = options.pieceLengthBytes ?? defaultPieceLengthFor(sizeBytes)
   const problem = findPieceLengthError(pieceLengthBytes, sizeBytes)
   if (problem !== null) throw new InvalidSourceError(problem)
@@ -100,7 +98,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   if (!read.ok) throw new InvalidSourceError(`cannot create a torrent from ${path}: ${read.reason}`)
   const { metainfo } = read
   const dataFiles = [...metainfo.files.keys()].filter((file) => !metainfo.files[file]!.padding)
-  const defaults = await preferredFilePaths(metainfo, dirname(path))
+  const defaults = await preferredFilePaths(metainfo, dirname(path), { published: true })
   const sourceByFile = dataFiles.map((file, i) => [file, sourcePaths[i]!] as const)
   const customPaths = Object.fromEntries(
     sourceByFile.filter(([file, sourcePath]) => defaults[file] !== sourcePath),
@@ -111,7 +109,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
     metainfo,
     seedDirectory: dirname(path),
     customPaths,
-    skippedEntryCount: sources.skippedEntryCount,
+    skipped: sources.skipped,
   }
 }
 

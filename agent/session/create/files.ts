@@ -17,8 +17,8 @@ export type SourceFile = {
 export type SourceListing = {
   readonly isDirectory: boolean
   readonly files: readonly SourceFile[]
-  /** Number of skipped entries: hidden files, system files, links and special files. */
-  readonly skippedEntryCount: number
+  /** The skipped entries, as paths below the directory: hidden and system files, links and special files. */
+  readonly skipped: readonly string[]
 }
 
 /** Thrown if a torrent cannot be created from the given files. */
@@ -33,37 +33,45 @@ const MAX_DIRECTORY_DEPTH = 90
 const SYSTEM_FILE_PATTERN =
   /^(thumbs\.db|ehthumbs\.db|desktop\.ini|__macosx|\$recycle\.bin|system volume information|lost\+found)$/i
 
+/** A directory with one of these files is the data directory of a tracker or an agent. */
+const SECRET_FILE_NAMES = ['network.key', 'control-token']
+
 export const isHiddenOrSystemFile = (name: string): boolean =>
   name.startsWith('.') || SYSTEM_FILE_PATTERN.test(name)
 
 /**
- * Lists the files at `path`. Hidden and system files are included only with `includeHidden`. Rejects
- * with an `InvalidSourceError`.
+ * Lists the files at `path`. Hidden files, system files and Skep's data directories are included only with
+ * `includeHidden`. Rejects with an `InvalidSourceError`.
  */
 export async function listSourceFiles(path: string, includeHidden: boolean): Promise<SourceListing> {
   const top = await lstat(path, { bigint: true }).catch((error: Error) => {
     throw new InvalidSourceError(error.message)
   })
-  if (top.isFile()) return { isDirectory: false, files: [statSourceFile(path, [])], skippedEntryCount: 0 }
+  if (top.isFile()) return { isDirectory: false, files: [statSourceFile(path, [])], skipped: [] }
   if (!top.isDirectory()) throw new InvalidSourceError(`${path} is not a regular file or directory`)
   const files: SourceFile[] = []
-  let skippedEntryCount = 0
+  const skipped: string[] = []
   const walk = async (below: readonly string[]): Promise<void> => {
     if (below.length > MAX_DIRECTORY_DEPTH)
       throw new InvalidSourceError(`directories are nested more than ${MAX_DIRECTORY_DEPTH} levels deep`)
     const entries = await readdir(join(path, ...below), { withFileTypes: true, encoding: 'buffer' })
+    if (!includeHidden && entries.some(({ name }) => SECRET_FILE_NAMES.includes(String(name)))) {
+      if (below.length === 0)
+        throw new InvalidSourceError(`${path} holds Skep's secret keys; share another path`)
+      return void skipped.push(join(...below))
+    }
     for (const entry of entries.sort((a, b) => Buffer.compare(a.name, b.name))) {
       const name = decodeFileName(entry, join(path, ...below))
-      if (name.startsWith('.skep-') || (isHiddenOrSystemFile(name) && !includeHidden)) skippedEntryCount++
-      else if (entry.isDirectory()) await walk([...below, name])
-      else if (entry.isFile()) files.push(statSourceFile(path, [...below, name]))
-      else skippedEntryCount++
+      const isIncluded = !name.startsWith('.skep-') && (includeHidden || !isHiddenOrSystemFile(name))
+      if (isIncluded && entry.isDirectory()) await walk([...below, name])
+      else if (isIncluded && entry.isFile()) files.push(statSourceFile(path, [...below, name]))
+      else skipped.push(join(...below, name))
       if (files.length > MAX_FILES_PER_TORRENT)
         throw new InvalidSourceError(`more than ${MAX_FILES_PER_TORRENT} files`)
     }
   }
   await walk([])
-  return { isDirectory: true, files, skippedEntryCount }
+  return { isDirectory: true, files, skipped }
 }
 
 /** Decodes a file name. Torrents require UTF-8, but a file system allows any bytes. */

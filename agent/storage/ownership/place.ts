@@ -97,7 +97,7 @@ export async function needsV2HashesToCheckFiles(
 ): Promise<boolean> {
   const { contents } = layout
   if (ledger.hasFinalPaths || options.published || verifier.knowsAllExpectedHashes()) return false
-  const paths = await preferredFilePaths(contents, root, options.customPaths)
+  const paths = await preferredFilePaths(contents, root, options)
   ledger.setTentativePaths(root, paths, 'none')
   return await exists(join(root, firstPathComponent(paths[0]!)))
 }
@@ -106,9 +106,10 @@ export async function needsV2HashesToCheckFiles(
 export async function preferredFilePaths(
   contents: Contents,
   root: string,
-  customPaths?: PrepareFilesOptions['customPaths'],
+  { customPaths, published }: Partial<Pick<PrepareFilesOptions, 'customPaths' | 'published'>> = {},
 ): Promise<string[]> {
-  const rules = await detectFileNameRules(root, pathsAsInTorrent(contents))
+  // Published files already have their names, and a probe would write to the user's directory.
+  const rules = await detectFileNameRules(root, published ? [] : pathsAsInTorrent(contents))
   return sanitizedFilePaths(contents, rules).map((path, file) => customPaths?.[file] ?? path.join(sep))
 }
 
@@ -122,7 +123,7 @@ async function chooseNonConflictingPaths(
   options: PrepareFilesOptions,
 ): Promise<FileInspectionResult> {
   const { layout, ledger, disk } = data
-  const paths = await preferredFilePaths(layout.contents, root, options.customPaths)
+  const paths = await preferredFilePaths(layout.contents, root, options)
   if (options.published) {
     ledger.setTentativePaths(root, paths, 'published')
     return await inspectTorrentFiles(data, options)

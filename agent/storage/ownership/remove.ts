@@ -39,11 +39,7 @@ export async function deleteFiles(
 ): Promise<FileDeletionResult> {
   const { ledger, disk } = data
   if (!ledger.hasFinalPaths)
-    ledger.setTentativePaths(
-      root,
-      await preferredFilePaths(ledger.contents, root, options.customPaths),
-      'none',
-    )
+    ledger.setTentativePaths(root, await preferredFilePaths(ledger.contents, root, options), 'none')
   await recoverInterruptedTransfers(ledger)
   const mayDelete = (file: number): boolean => {
     const { role } = ledger.files[file]!

@@ -696,8 +696,18 @@ type SharedTorrent = {
   /** The other top-level fields of the .torrent file that were left out, such as `url-list` and `comment`. */
   readonly omittedFields: readonly string[]
 }
+/** What a user must know before giving out the link of a published torrent. */
+export type PublishReport = {
+  /** Who can download with the link: programs on the agent's machine, the local network, or the Internet. */
+  readonly audience: 'machine' | 'network' | 'everyone'
+  /** True if the torrent is announced on the public DHT, where others can find it without the link. */
+  readonly dht: boolean
+  /** The first 100 of the `skippedCount` paths that were left out, such as hidden files and links. */
+  readonly skipped: readonly string[]
+  readonly skippedCount: number
+}
 /** `torrent` is the path of the .torrent file on the agent's machine. */
-export type PublishResult = SharedTorrent & { readonly infoHash: string }
+export type PublishResult = SharedTorrent & PublishReport & { readonly infoHash: string }
 /** `torrent` is the .torrent file in base64. */
 export type ExportResult = SharedTorrent & { readonly name: string }
 /** `path` can be fetched from the control port without a token until `expiresAt` (Unix milliseconds). */

@@ -1,0 +1,21 @@
+// Tests the report on who can download a published torrent.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { audienceOf } from './publish.ts'
+
+const NO_SOURCES = { hosts: [], dht: false, lsd: false, reachability: 'mapping-failed' } as const
+
+for (const [audience, when, sources] of [
+  ['machine', 'nothing leads to the agent', {}],
+  ['machine', 'the only tracker is on loopback', { hosts: ['localhost', '127.0.0.1'] }],
+  ['machine', 'the agent listens on loopback', { lsd: true, reachability: 'loopback' }],
+  ['network', 'local discovery is on', { lsd: true }],
+  ['network', 'the tracker is on the LAN', { hosts: ['192.168.1.5', 'nas.local'], reachability: 'mapped' }],
+  ['network', 'the DHT is on, but the router does not forward the port', { dht: true }],
+  ['everyone', 'the DHT is on, and the router forwards the port', { dht: true, reachability: 'mapped' }],
+  ['everyone', 'a tracker is public', { hosts: ['192.168.1.5', 'tracker.example.org'] }],
+] as const)
+  test(`the audience is "${audience}" if ${when}`, () => {
+    assert.equal(audienceOf({ ...NO_SOURCES, ...sources }), audience)
+  })

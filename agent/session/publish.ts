@@ -1,0 +1,102 @@
+// Publishes a file or directory: creates its torrent, seeds it in place, and reports who can download it.
+
+import type { PublishReport, PublishResult } from '@skep/wire/agent/control.ts'
+import type { ReachabilityState } from '@skep/wire/agent/reachability.ts'
+import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
+import { type CreateTorrentOptions, createTorrent } from './create/create.ts'
+import { exportForSharing } from './export.ts'
+import type { Session } from './session.ts'
+import { readTorrent } from './sources.ts'
+import { CommandError } from './state/command-error.ts'
+import type { PublishDirOrigin } from './state/state-store.ts'
+import { distinctApiEndpoints, reportPublishedTorrent } from './tracker-api.ts'
+
+const MAX_LISTED_SKIPPED_PATHS = 100
+const OPEN_TO_THE_INTERNET: readonly ReachabilityState[] = ['reachable', 'mapped', 'public-address']
+
+type PublishRequest = Omit<CreateTorrentOptions, 'hashPool'> & {
+  /** Replaces the agent's trackers. */
+  readonly trackers?: readonly string[]
+  /** API URLs of the agent's trackers, in addition to those that their announce URLs imply. */
+  readonly trackerApiUrls?: readonly string[]
+  /** Keeps the passkeys in the link and the .torrent file. */
+  readonly passkeys?: boolean
+  readonly origin?: PublishDirOrigin | null
+}
+
+/** Resolves once the torrent is seeding. The caller must check that `path` is allowed. */
+export async function publishPath(session: Session, request: PublishRequest): Promise<PublishResult> {
+  const { context } = session
+  const { path, trackers = [], trackerApiUrls = [], passkeys = false, origin = null } = request
+  const writer = session.torrents.values().find(({ fileManager }) => fileManager?.isDownloadingInto(path))
+  if (writer !== undefined)
+    throw new CommandError(
+      'impossible',
+      `cannot publish ${path}: ${writer.record.name} is still downloading there. Wait until it is complete, or remove it`,
+    )
+  const hashingStartedAtMs = Date.now()
+  const created = await createTorrent({
+    ...request,
+    hashPool: context.peerManager.disk.hashPool,
+    createdBy: `Skep ${context.version}`,
+    createdAtUnixSeconds: Math.floor(context.now() / 1000),
+  })
+  if (!created.ok) throw new CommandError('impossible', created.reason)
+  const { metainfo: contents, customPaths, skipped } = created
+  const trackerUrls = trackers.length > 0 ? trackers : context.extraTrackerUrls
+  const trackerTiers = trackerUrls.map((url) => [url])
+  const original = { bytes: created.torrentFileBytes, contents, trackerTiers, isCreatedByThisAgent: true }
+  const { bytes, ...sharing } = exportForSharing(original, passkeys)
+  // Store Skep tracker URLs without their passkeys. Each announce takes the passkey from the agent's
+  // current options, so a renewed passkey takes effect.
+  const tiers = trackerUrls.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
+  const { infoHash, known } = await session.add(
+    { ...readTorrent(bytes), tiers },
+    { folder: created.seedDirectory, published: true, customPaths, trackers, origin },
+    { hashingStartedAtMs },
+  )
+  // The user will share the stored .torrent file, whose path this command returns. If the torrent was added
+  // earlier, that file may contain passkeys, so overwrite it with the version made for sharing.
+  if (known) await context.recordStore.saveTorrentFile(infoHash, bytes)
+  // Wait until the torrent is seeding before its link is handed out.
+  const entry = session.requireTorrent(infoHash)
+  if (entry.record.paused && origin === null) await session.resume([entry])
+  await entry.startOrStopAsConfigured()
+  const { state, problem } = entry.toStatusRow()
+  if (state === 'failed')
+    throw new CommandError('impossible', `cannot seed ${path} as ${infoHash}: ${problem}`)
+  const localServices = trackers.length > 0 ? [] : trackerApiUrls
+  reportPublishedTorrent(context, distinctApiEndpoints(localServices, trackerUrls), contents)
+  const dht = context.dht?.isEnabled === true && !contents.private
+  const hosts = trackerHostsOf(trackerUrls)
+  const { state: reachability } = context.portMapper.getReachability()
+  return {
+    ...sharing,
+    infoHash,
+    torrent: context.recordStore.torrentFilePath(infoHash),
+    audience: audienceOf({ hosts, dht, lsd: context.lsd !== null && !contents.private, reachability }),
+    dht,
+    skipped: skipped.slice(0, MAX_LISTED_SKIPPED_PATHS),
+    skippedCount: skipped.length,
+  }
+}
+
+export const trackerHostsOf = (urls: readonly string[]): string[] =>
+  urls.flatMap((url) => hostPortOf(url)?.host ?? [])
+
+/** The ways in which a link leads to the agent. `hosts` are the trackers and peers that it names. */
+type PeerSources = {
+  readonly hosts: readonly string[]
+  readonly dht: boolean
+  readonly lsd: boolean
+  readonly reachability: ReachabilityState
+}
+
+/** Returns who can download with a link. Through a public tracker, the agent also dials the downloaders. */
+export function audienceOf({ hosts, dht, lsd, reachability }: PeerSources): PublishReport['audience'] {
+  const scopes = hosts.map(scopeOfHost)
+  if (scopes.includes('global') || (dht && OPEN_TO_THE_INTERNET.includes(reachability))) return 'everyone'
+  const isFindable = dht || lsd || scopes.some((scope) => scope !== 'loopback')
+  return isFindable && reachability !== 'loopback' ? 'network' : 'machine'
+}
