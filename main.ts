@@ -18,6 +18,16 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
     async () => (await import('./tracker/commands/start/main.ts')).startCommand,
   ],
   [
+    'share',
+    'Print a magnet link for a file or directory, and seed it.',
+    async () => (await import('./agent/commands/share.ts')).shareCommand,
+  ],
+  [
+    'download',
+    'Download a magnet link or .torrent file.',
+    async () => (await import('./agent/commands/download.ts')).downloadCommand,
+  ],
+  [
     'tracker',
     'Run one tracker replica as a service.',
     async () => (await import('./tracker/commands/start/main.ts')).trackerCommand,

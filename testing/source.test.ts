@@ -28,6 +28,7 @@ const LAYERS = {
   ],
   agent: [
     'commands',
+    'library',
     'startup',
     'api',
     'session',

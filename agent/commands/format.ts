@@ -17,6 +17,7 @@ import type {
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { isOnlySeed, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
 import { formatCount, formatNumber, formatSize } from '@skep/wire/format.ts'
+import type { TorrentStatus } from '../library/torrent.ts'
 import { formatReachabilitySummary } from './reachability.ts'
 
 /** Terminals narrower than this show only a prefix of the info-hash. All commands accept such a prefix. */
@@ -73,7 +74,7 @@ export function formatAgentSummary({ agent, torrents }: ListResult): string {
 }
 
 /** Returns a one-line progress report. `--wait` also uses it when the output is not a terminal. */
-export function formatProgressLine(torrent: TorrentRow): string {
+export function formatProgressLine(torrent: TorrentStatus): string {
   const { name, state, progress, sizeBytes, downBytesPerSecond, secondsLeft, peers, problem } = torrent
   return [
     `${sanitizeForTerminal(name)}: ${state} ${formatPercent(progress)}${sizeBytes === 0 ? '' : ` of ${formatSize(sizeBytes)}`}`,

@@ -87,7 +87,7 @@ export function formatPairingInstructions(
  * Renders a QR code with two rows of modules per line. Some phones cannot read inverted codes, so it is black
  * on white. Without colors, it draws the light modules, which suits a dark background.
  */
-function renderQrCodeLines(text: string, hasColors: boolean): string[] {
+export function renderQrCodeLines(text: string, hasColors: boolean): string[] {
   const { data, size } = encode(text, { border: QUIET_ZONE_MODULES, invert: !hasColors })
   const lines: string[] = []
   for (let y = 0; y < size; y += 2) {

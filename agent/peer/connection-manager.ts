@@ -20,6 +20,7 @@ import type { Candidate } from '../torrent/state/events.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
 import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
 import { EncryptionDetector, type HandshakeCallbacks, PeerHandshake } from './handshake.ts'
+import { isHttpGet, respondToAnnounce } from './self-tracker.ts'
 
 /** A torrent as the connection manager sees it. */
 export type ConnectableTorrent = {
@@ -115,6 +116,8 @@ export class ConnectionManager {
   private server: Server | null = null
   /** The uTP connections, or null if uTP is off. */
   utp: UtpEndpoint | null = null
+  /** True once a link names the peer port as its tracker (see self-tracker.ts). */
+  respondsToAnnounces = false
   /** Number of incoming connections rejected by a limit or the blocklist, for metrics. */
   rejectedIncomingCount = 0
   /** Called with the remote address of each incoming TCP connection, before any limit applies. */
@@ -373,8 +376,10 @@ export class ConnectionManager {
       },
       onFailure,
     }
-    const onDetected = (isPlaintext: boolean): void => {
-      if (!isPlaintext)
+    const onDetected = (isPlaintext: boolean, first: Buffer): void => {
+      if (this.respondsToAnnounces && isHttpGet(first))
+        respondToAnnounce(transport, (infoHash) => this.findTorrent(infoHash, transport.address) !== null)
+      else if (!isPlaintext)
         new MseReceiver(
           transport,
           (name) => this.infoHashByObfuscatedHash.get(infoHashKey(name)) ?? null,

@@ -88,7 +88,7 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
  */
 export class EncryptionDetector implements TransportListener {
   private bufferedInput: Buffer = Buffer.alloc(0)
-  private readonly onDetected: (isPlaintext: boolean) => void
+  private readonly onDetected: (isPlaintext: boolean, firstBytes: Buffer) => void
   private readonly transport: PeerTransport
   readonly onClose: (reason: string) => void
 
@@ -98,7 +98,7 @@ export class EncryptionDetector implements TransportListener {
    */
   constructor(
     transport: PeerTransport,
-    onDetected: (isPlaintext: boolean) => void,
+    onDetected: (isPlaintext: boolean, firstBytes: Buffer) => void,
     closed: (reason: string) => void,
   ) {
     this.transport = transport
@@ -112,7 +112,7 @@ export class EncryptionDetector implements TransportListener {
     const { bufferedInput: received, transport } = this
     const isPlaintext = isHandshakePrefix(received)
     if (isPlaintext && received.length < HANDSHAKE_BYTES) return
-    this.onDetected(isPlaintext)
+    this.onDetected(isPlaintext, received)
     if (transport.listener !== this) transport.listener.onData(received, 0, received.length)
   }
 }

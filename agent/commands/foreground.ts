@@ -1,0 +1,142 @@
+// What `skep share` and `skep download` have in common: the network flags, the status line and the exit codes.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type Command, ExitError } from '@skep/runtime/command.ts'
+import {
+  FAILURE,
+  INTERRUPTED,
+  IO,
+  NO_INPUT,
+  NO_PERMISSION,
+  TEMPORARY,
+  UNAVAILABLE,
+  USAGE,
+} from '@skep/runtime/exit-codes.ts'
+import { resolveConfig } from '@skep/runtime/options/flags.ts'
+import { originalUmask } from '@skep/runtime/process-setup.ts'
+import { catchSignals, ForcedExitError } from '@skep/runtime/signals.ts'
+import { appendValue } from '@skep/runtime/subcommand.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/runtime/terminal/screen.ts'
+import { formatCount, formatSize } from '@skep/wire/format.ts'
+import type { AgentOptions } from '../library/agent.ts'
+import type { Torrent } from '../library/torrent.ts'
+import { CommandError } from '../session/state/command-error.ts'
+import { DataDirInUseError } from '../startup/agent.ts'
+import { AGENT_OPTION_TABLE } from '../startup/options.ts'
+import { PortInUseError } from '../startup/ports.ts'
+
+/** Minimum interval between status lines if standard error is not a terminal. */
+const LOG_INTERVAL_MS = 5000
+const SEEDING_INTERVAL_MS = 500
+
+/** Except for `--lan` and `--json`, these are flags of `skep agent`, and its option table validates them. */
+export const addNetworkFlags = (command: Command): Command =>
+  command
+    .option('--json', 'Print the result as JSON, and no progress.')
+    .optionsGroup('Network:')
+    .option('--lan', 'Stay off the public DHT, and do not ask the router to forward a port.')
+    .option('--tracker <url>', 'Announce URL of a tracker. Can be repeated.', appendValue)
+    .option('--listen-port <port>', 'Port for peers. Default: a free port.')
+    .option('--max-down <size>', 'Download limit per second, such as 5MB.')
+    .option('--max-up <size>', 'Upload limit per second.')
+    .option('--bind-interface <interface>', 'The only network interface to use, such as that of a VPN.')
+    .option('--proxy <url>', 'SOCKS5 proxy for all traffic.')
+
+/** Returns the agent's options. A VPN or proxy that is set for `skep agent` in the environment applies too. */
+export function agentOptionsOf(command: Command): AgentOptions & { trackers: readonly string[] } {
+  const { config } = resolveConfig(command, AGENT_OPTION_TABLE, process.env)
+  const { maxDown, maxUp, bindInterface, proxy, listenHost, trackers, dht, lsd, portMapping } = config
+  const { lan, listenPort } = command.opts()
+  return {
+    ...{ maxDown, maxUp, bindInterface, proxy, listenHost, trackers, lsd },
+    ...(listenPort !== undefined && { listenPort: config.listenPort }),
+    ...(lan ? { dht: 'off', portMapping: false } : { dht, portMapping }),
+  }
+}
+
+/** Standard error: messages, and below them one line of progress that is redrawn on a terminal. */
+export class StatusLine {
+  readonly #isQuiet: boolean
+  #text = ''
+  #printedAtMs = performance.now()
+
+  constructor(isQuiet: boolean) {
+    this.#isQuiet = isQuiet
+  }
+
+  show(text: string): void {
+    const { stderr } = process
+    if (this.#isQuiet || text === this.#text) return
+    if (stderr.isTTY) stderr.write(`\r${truncateToColumns(text, (stderr.columns || 80) - 1)}\x1b[K`)
+    else if (performance.now() - this.#printedAtMs < LOG_INTERVAL_MS) return
+    else stderr.write(`${text}\n`)
+    this.#text = text
+    this.#printedAtMs = performance.now()
+  }
+
+  /** Removes the progress, and prints `lines` in its place. */
+  print(...lines: string[]): void {
+    this.show(process.stderr.isTTY ? '' : this.#text)
+    if (!this.#isQuiet) for (const line of lines) process.stderr.write(`${line}\n`)
+  }
+}
+
+/** Shows the uploads until `signal` aborts. Rejects if the torrent fails, as when a shared file changes. */
+export async function seedUntilStopped(
+  torrent: Torrent,
+  line: StatusLine,
+  signal: AbortSignal,
+): Promise<void> {
+  while (!signal.aborted) {
+    const { peers, uploadedBytes, problem } = torrent.status
+    if (problem !== null) throw new ExitError(`stopped seeding: ${sanitizeForTerminal(problem)}`)
+    line.show(
+      `Seeding to ${formatCount(peers, 'peer')}, ${formatSize(uploadedBytes)} sent. Press Ctrl-C to stop.`,
+    )
+    await sleep(SEEDING_INTERVAL_MS, null, { signal }).catch(() => {})
+  }
+}
+
+const FILE_ERRORS: Readonly<Record<string, readonly [exitCode: number, text: string]>> = {
+  ENOENT: [NO_INPUT, 'no such file or directory'],
+  ENOTDIR: [NO_INPUT, 'a part of the path is not a directory'],
+  EEXIST: [NO_INPUT, 'it is not a directory'],
+  EACCES: [NO_PERMISSION, 'permission denied'],
+  EROFS: [NO_PERMISSION, 'the file system is read-only'],
+  ENOSPC: [TEMPORARY, 'the disk is full; free some space and run this command again'],
+}
+
+/**
+ * Runs a command until it ends. `signal` aborts at Ctrl-C, and a second Ctrl-C rejects at once. Expected
+ * errors become an `ExitError`.
+ */
+export async function runInForeground(
+  command: Command,
+  run: (line: StatusLine, signal: AbortSignal) => Promise<void>,
+): Promise<number> {
+  const { startupSignal: signal, second } = catchSignals()
+  const line = new StatusLine(command.opts().json === true)
+  process.umask(originalUmask)
+  try {
+    await Promise.race([run(line, signal), second])
+    return 0
+  } catch (error) {
+    if (error === signal.reason || error instanceof ForcedExitError)
+      throw new ExitError('interrupted', INTERRUPTED)
+    throw toExitError(error as NodeJS.ErrnoException)
+  } finally {
+    line.print()
+  }
+}
+
+function toExitError(error: NodeJS.ErrnoException): Error {
+  const { code = '', path, syscall } = error
+  const message = sanitizeForTerminal(error.message)
+  const known = FILE_ERRORS[/\bENOSPC\b|\bEDQUOT\b|disk is full/.test(message) ? 'ENOSPC' : code]
+  if (known) return new ExitError(`${path ? `${sanitizeForTerminal(path)}: ` : ''}${known[1]}`, known[0])
+  if (error instanceof CommandError) return new ExitError(message, code === 'malformed' ? USAGE : FAILURE)
+  if (error instanceof PortInUseError) return new ExitError(message, UNAVAILABLE)
+  if (error instanceof DataDirInUseError)
+    return new ExitError('another skep download is writing this torrent to the same directory', IO)
+  return syscall === undefined ? error : new ExitError(message, IO)
+}

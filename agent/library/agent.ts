@@ -1,0 +1,170 @@
+// The agent as a library: a session in the caller's process, without a control port, logs or signal handlers.
+
+import { access, constants, mkdtemp, realpath, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { openLogger } from '@skep/runtime/log.ts'
+import { mergeLayers } from '@skep/runtime/options/layers.ts'
+import { optionKeys } from '@skep/runtime/options/options.ts'
+import type { PublishReport } from '@skep/wire/agent/control.ts'
+import { publishPath } from '../session/publish.ts'
+import type { Session } from '../session/session.ts'
+import { CommandError } from '../session/state/command-error.ts'
+import {
+  openSession,
+  readPackageVersion,
+  runShutdownCleanups,
+  type StartupContext,
+} from '../startup/agent.ts'
+import { AGENT_OPTION_TABLE, type AgentConfig } from '../startup/options.ts'
+import { makeFolder } from '../storage/fs/state-files.ts'
+import { withOwnAddresses } from './link.ts'
+import { loadSource } from './source.ts'
+import { type FileFilter, Torrent } from './torrent.ts'
+
+/** Each option means the same as the flag of `skep agent` with that name. */
+export type AgentOptions = {
+  /** Directory for resume data. By default it is temporary, and `close` deletes it. */
+  readonly dataDir?: string
+  /** Default: all addresses. */
+  readonly listenHost?: string
+  /** Default: a free port. */
+  readonly listenPort?: number
+  /** Announce URLs for all torrents except private ones. The links of `share` name them. */
+  readonly trackers?: readonly string[]
+  /** Default: `fallback`, which uses the public DHT while trackers fail or return no peers. */
+  readonly dht?: 'on' | 'off' | 'fallback'
+  /** Local service discovery (BEP 14). Default: true. */
+  readonly lsd?: boolean
+  /** Asks the router to forward the listen port. Default: true, unless `bindInterface` or `proxy` is set. */
+  readonly portMapping?: boolean
+  /** The only network interface to use, such as that of a VPN (Linux). */
+  readonly bindInterface?: string | null
+  /** A SOCKS5 proxy for all traffic: `socks5://[user:password@]host:port`. */
+  readonly proxy?: string | null
+  /** Rate limits in bytes per second. */
+  readonly maxDown?: number | null
+  readonly maxUp?: number | null
+}
+
+export type AddOptions = {
+  /** The directory that receives the torrent's file or folder. Default: the working directory. */
+  readonly dir?: string
+  /** Chooses the files to download. If it chooses none, nothing is written to `dir`. */
+  readonly select?: FileFilter | undefined
+  /** Cancels the download of a .torrent file from a URL. */
+  readonly signal?: AbortSignal | undefined
+}
+
+export type ShareOptions = {
+  /** Reports the progress of hashing, from 0 to 1. */
+  readonly onProgress?: (fraction: number) => void
+  /** Cancels hashing. */
+  readonly signal?: AbortSignal | undefined
+}
+
+export type Share = PublishReport & { readonly magnet: string; readonly torrent: Torrent }
+
+/** A BitTorrent client. It never changes or deletes a file that it did not download. */
+export class Agent implements AsyncDisposable {
+  readonly #session: Session
+  readonly #context: StartupContext
+  readonly #closing = new AbortController()
+  #closed: Promise<void> | undefined
+
+  private constructor(session: Session, context: StartupContext) {
+    this.#session = session
+    this.#context = context
+  }
+
+  /** Starts an agent. Rejects if an option is invalid, or if the listen port or `dataDir` is in use. */
+  static async start(options: AgentOptions = {}): Promise<Agent> {
+    const config = configOf({ listenPort: 0, ...options })
+    const dataDir = options.dataDir ?? (await mkdtemp(join(tmpdir(), '.skep-')))
+    const context: StartupContext = {
+      // Without a download directory, each torrent may write only below its own directory.
+      config: { ...config, dataDir, downloadDir: dataDir },
+      isOptionAtDefault: () => false,
+      version: readPackageVersion(),
+      log: openLogger({ level: 'silent', format: 'json', name: '' }),
+      shutdownCleanups:
+        dataDir === options.dataDir ? [] : [() => rm(dataDir, { recursive: true, force: true })],
+    }
+    try {
+      // A saved torrent continues only when the caller adds it again.
+      return new Agent(await openSession(context, { paused: true }), context)
+    } catch (error) {
+      await runShutdownCleanups(context)
+      throw error
+    }
+  }
+
+  /**
+   * Starts to download a torrent, and seeds it afterwards. `source` is a magnet link, an info-hash, or the
+   * URL, path or bytes of a .torrent file. Data that is already in `dir` is checked and used.
+   */
+  async add(source: string | Uint8Array, { dir = '.', select, signal }: AddOptions = {}): Promise<Torrent> {
+    const session = this.#session
+    const found = await loadSource(source, this.#context.config, this.#withClosing(signal))
+    await makeFolder(dir)
+    const folder = await realpath(dir)
+    // Saved state for another directory does not describe the files in this one.
+    const elsewhere = session.findByInfoHashes(found).filter(({ record }) => record.folder !== folder)
+    if (elsewhere.some(({ record }) => !record.paused))
+      throw new CommandError(
+        'impossible',
+        `cannot add ${found.name}: it runs in another directory; remove it first`,
+      )
+    await session.remove(elsewhere, false)
+    const { infoHash } = await session.add(found, { folder, untilMetadata: select !== undefined })
+    return new Torrent(session, infoHash, this.#closing.signal, { link: found.link, select })
+  }
+
+  /**
+   * Hashes a file or directory and seeds it in place, without writing there. The link names this machine's
+   * addresses, so it also works without the Internet.
+   */
+  async share(path: string, { signal, ...options }: ShareOptions = {}): Promise<Share> {
+    const session = this.#session
+    await access(path, constants.R_OK)
+    const request = { ...options, path: await realpath(path), signal: this.#withClosing(signal) }
+    const [published] = await Promise.all([
+      publishPath(session, { ...request, version: 'v1' }),
+      session.context.portMapper.waitForFirstAttempt(ROUTER_WAIT_MS),
+    ])
+    const { infoHash, dht, skipped, skippedCount } = published
+    const torrent = new Torrent(session, infoHash, this.#closing.signal)
+    const link = withOwnAddresses(published, session.context, this.#context.config.listenHost)
+    return { ...link, dht, skipped, skippedCount, torrent }
+  }
+
+  /** Saves the resume data, tells the trackers, removes the port mapping and closes all sockets. */
+  close(): Promise<void> {
+    this.#closing.abort(new CommandError('impossible', 'the agent is closed'))
+    this.#closed ??= runShutdownCleanups(this.#context)
+    return this.#closed
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  /** Returns a signal that also aborts at `close`. Throws if it has already aborted. */
+  #withClosing(signal: AbortSignal | undefined): AbortSignal {
+    const combined = AbortSignal.any([this.#closing.signal, ...(signal ? [signal] : [])])
+    combined.throwIfAborted()
+    return combined
+  }
+}
+
+/** Maximum time that `share` waits for the router, so that the link can name the external address. */
+const ROUTER_WAIT_MS = 2000
+
+/** Validates the options as `skep agent` does, and fills in the defaults. The environment is not read. */
+function configOf(options: Partial<AgentConfig>): AgentConfig {
+  const given = optionKeys(AGENT_OPTION_TABLE).filter((key) => (options[key] ?? null) !== null)
+  const flags = new Map(given.map((key) => [key, options[key]]))
+  const merged = mergeLayers(AGENT_OPTION_TABLE, { flags, environment: {}, file: null })
+  if (!merged.ok) throw new CommandError('malformed', merged.errors.join('; '))
+  return merged.config
+}

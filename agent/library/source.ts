@@ -1,0 +1,38 @@
+// Reads the source of a torrent that a program or a command line names.
+
+import { readFile, stat } from 'node:fs/promises'
+import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import { isLink } from '@skep/wire/bittorrent/source-list.ts'
+import { BoundInterface } from '../network/bound-interface.ts'
+import { Network } from '../network/network.ts'
+import { parseMagnetLink, readTorrent, resolveTorrentSource, type TorrentSource } from '../session/sources.ts'
+import { CommandError } from '../session/state/command-error.ts'
+import { readPackageVersion } from '../startup/agent.ts'
+import type { AgentConfig } from '../startup/options.ts'
+
+/**
+ * Resolves a magnet link, an info-hash, or the URL, path or bytes of a .torrent file. Rejects with a
+ * `CommandError` if it is invalid or cannot be downloaded, and with the system's error for an unreadable file.
+ */
+export async function loadSource(
+  source: string | Uint8Array,
+  { bindInterface = null, proxy = null }: Partial<Pick<AgentConfig, 'bindInterface' | 'proxy'>>,
+  signal: AbortSignal,
+): Promise<TorrentSource> {
+  if (typeof source !== 'string') return readTorrent(source)
+  if (/^https?:\/\//i.test(source)) {
+    const boundInterface = bindInterface === null ? null : new BoundInterface(bindInterface)
+    const context = {
+      network: new Network({ boundInterface, proxyUrl: proxy }),
+      userAgent: `Skep/${readPackageVersion()}`,
+    }
+    return await resolveTorrentSource({ kind: 'url', url: source }, context, signal).finally(() =>
+      signal.throwIfAborted(),
+    )
+  }
+  if (isLink(source)) return parseMagnetLink(source.includes(':') ? source : `magnet:?xt=urn:btih:${source}`)
+  const stats = await stat(source)
+  if (!stats.isFile() || stats.size > METAINFO_LIMITS.bytes)
+    throw new CommandError('malformed', `${source} is not a .torrent file; to share it, use skep share`)
+  return readTorrent(await readFile(source))
+}

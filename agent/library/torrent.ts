@@ -1,0 +1,152 @@
+// A torrent of the library's `Agent`: its progress, its files and the end of its download.
+
+import { EventEmitter } from 'node:events'
+import { Readable } from 'node:stream'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { Session } from '../session/session.ts'
+import { filePrioritiesFromMagnet, peersInMagnetLink } from '../session/sources.ts'
+import { CommandError } from '../session/state/command-error.ts'
+import { nonPadFileIndexes } from '../session/state/priorities.ts'
+import type { TorrentHandle } from '../session/torrent-handle.ts'
+
+const PROGRESS_INTERVAL_MS = 250
+/** Interval at which a waiting call checks the torrent's state. */
+const POLL_INTERVAL_MS = 20
+
+export type TorrentFile = FileRow
+export type FileFilter = (file: TorrentFile) => boolean
+export type TorrentStatus = Pick<
+  TorrentRow,
+  | ('infoHash' | 'name' | 'state' | 'problem' | 'path' | 'progress' | 'sizeBytes' | 'secondsLeft' | 'peers')
+  | ('downloadedBytes' | 'uploadedBytes' | 'downBytesPerSecond' | 'upBytesPerSecond')
+>
+type Cancellable = { readonly signal?: AbortSignal | undefined }
+type Selection = { readonly link: string | null; readonly select: FileFilter | undefined }
+
+/**
+ * Emits `progress` up to four times per second while its status changes. The calls that wait reject if the
+ * torrent fails, its disk is full, it is removed, or the agent is closed.
+ */
+export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }> {
+  readonly #session: Session
+  readonly #handle: TorrentHandle
+  readonly #removal = new AbortController()
+  readonly #ended: AbortSignal
+  #isReady = false
+
+  /** @internal */
+  constructor(session: Session, infoHash: string, closing: AbortSignal, selection?: Selection) {
+    super()
+    this.#session = session
+    this.#handle = session.requireTorrent(infoHash)
+    this.#ended = AbortSignal.any([closing, this.#removal.signal])
+    let last: TorrentStatus | undefined
+    const timer = setInterval(() => {
+      if (this.#ended.aborted) clearInterval(timer)
+      else if (this.listenerCount('progress') > 0 && this.status !== last)
+        this.emit('progress', (last = this.status))
+    }, PROGRESS_INTERVAL_MS).unref()
+    if (selection === undefined) this.#isReady = true
+    else this.#start(selection).catch((error) => this.#removal.abort(error))
+  }
+
+  get status(): TorrentStatus {
+    return this.#handle.toStatusRow()
+  }
+
+  /** Waits for the metadata, and returns the files. Those that are not selected have the priority `skip`. */
+  async files({ signal }: Cancellable = {}): Promise<readonly TorrentFile[]> {
+    await this.#until(() => this.#isReady, signal)
+    return this.#handle.details(['files']).files!
+  }
+
+  /** Resolves when all selected files are verified and on disk. */
+  async done({ signal }: Cancellable = {}): Promise<TorrentStatus> {
+    await this.#until(({ state }) => this.#isReady && (state === 'seeding' || state === 'paused'), signal)
+    return this.status
+  }
+
+  /**
+   * Returns the verified bytes of a file as they arrive, and downloads them first. `path` is that of a
+   * `TorrentFile`. `start` and `end` are inclusive offsets, as in `fs.createReadStream`.
+   */
+  stream(
+    path: string,
+    options: Cancellable & { readonly start?: number; readonly end?: number } = {},
+  ): Readable {
+    const closed = new AbortController()
+    const signal = AbortSignal.any([closed.signal, this.#ended])
+    const stream = Readable.from(this.#read(path, options, signal), {
+      objectMode: false,
+      signal: options.signal,
+    })
+    // A generator cannot return while it waits for a piece, so end that wait first.
+    const destroy = stream._destroy
+    stream._destroy = (error, callback) => {
+      closed.abort()
+      destroy.call(stream, error, callback)
+    }
+    return stream
+  }
+
+  /** Stops the torrent and deletes its resume data. Its files stay. */
+  async remove(): Promise<void> {
+    this.#removal.abort(new CommandError('unknown', `${this.status.name} was removed`))
+    await this.#session.remove([this.#handle], false)
+  }
+
+  /** Waits for the metadata, applies the selection, and starts the download. */
+  async #start({ link, select }: Selection): Promise<void> {
+    const handle = this.#handle
+    const resume = async (): Promise<void> => {
+      if (handle.record.paused) await this.#session.resume([handle])
+      // The torrent may be saved with an older link.
+      handle.connectToPeers(peersInMagnetLink(link))
+    }
+    if (handle.contents === null) {
+      await resume()
+      if (select !== undefined) await handle.updateRecord({ untilMetadata: true })
+    }
+    await this.#until(() => handle.contents !== null)
+    const inLink = filePrioritiesFromMagnet(link, handle.contents!)
+    const indexes = nonPadFileIndexes(handle.contents!)
+    const files = handle.details(['files']).files!.map((row) => {
+      const isSelected = select ? select(row) : inLink[indexes[row.file]!] !== 'skip'
+      return { file: row.file, priority: isSelected ? 'normal' : 'skip', was: row.priority } as const
+    })
+    await handle.setPriorities({ files: files.filter(({ priority, was }) => priority !== was) })
+    if (files.some(({ priority }) => priority !== 'skip')) await resume()
+    this.#isReady = true
+  }
+
+  async *#read(path: string, { start = 0, end = Infinity }, signal: AbortSignal): AsyncIterable<Uint8Array> {
+    const file = (await this.files({ signal })).find((one) => one.path === path)
+    if (file === undefined) throw new CommandError('unknown', `${this.status.name} has no file ${path}`)
+    const to = Math.min(end + 1, file.sizeBytes)
+    // The engine ends a read when it restarts the torrent, for example to check a changed file.
+    for (let at = start; at < to; ) {
+      await this.#until(({ state }) => state !== 'checking', signal)
+      for await (const chunk of this.#handle.streamableFile(file.file)!.read(at, to, signal)) {
+        at += chunk.length
+        yield chunk
+      }
+    }
+  }
+
+  async #until(isMet: (status: TorrentStatus) => boolean, signal?: AbortSignal): Promise<void> {
+    for (; ; await sleep(POLL_INTERVAL_MS)) {
+      this.#ended.throwIfAborted()
+      signal?.throwIfAborted()
+      const { status } = this
+      if (status.problem !== null) throw errorOfProblem(status.problem)
+      if (isMet(status)) return
+    }
+  }
+}
+
+/** The session reports problems as text. A full disk gets the system's error code, so callers can test for it. */
+const errorOfProblem = (problem: string): Error =>
+  /^the disk is full|\bENOSPC\b|\bEDQUOT\b/.test(problem)
+    ? Object.assign(new Error('the disk is full'), { code: 'ENOSPC' })
+    : new CommandError('impossible', problem)
