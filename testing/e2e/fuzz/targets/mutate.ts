@@ -106,6 +106,13 @@ export function mutateText(random: Random, text: string, maxLength: number): str
   return out.slice(0, maxLength)
 }
 
+/**
+ * Like `mutateText`, for parsers whose input has one character per byte, because it was read from a socket as
+ * Latin-1.
+ */
+export const mutateLatin1 = (random: Random, text: string, maxLength: number): string =>
+  Buffer.from(mutateText(random, text, maxLength), 'latin1').toString('latin1')
+
 /** Returns valid BEP 15 requests that use the given connection ID. */
 export function validRequests(random: Random, connectionId: bigint): Uint8Array[] {
   const infoHash = randomBytes(random, 20)

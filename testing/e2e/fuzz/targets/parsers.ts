@@ -30,7 +30,7 @@ import {
   encodeUdpResponse,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { mutateBytes, mutateText, randomBytes, validRequests } from './mutate.ts'
+import { mutateBytes, mutateLatin1, mutateText, randomBytes, validRequests } from './mutate.ts'
 
 /** Maximum size of a generated datagram. */
 const MAX_DATAGRAM_BYTES = 1600
@@ -231,7 +231,7 @@ export function parserTargets(): FuzzTarget[] {
       decodePeers(bytes, random.below(2) === 0 ? 4 : 6)
     }),
     defineTarget('query strings', (random, keep) => {
-      const text = mutateText(random, validInputGenerators.announce(random), MAX_TEXT_LENGTH)
+      const text = mutateLatin1(random, validInputGenerators.announce(random), MAX_TEXT_LENGTH)
       keep(text)
       query.parse(text, 0, text.length)
       scrape.parse(text, 0, text.length)

@@ -15,7 +15,7 @@ import {
   ScrapeRequestSchema,
   WatchSwarmsRequestSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
+import { mutateBytes, mutateLatin1, mutateText, randomBytes } from './mutate.ts'
 import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_TEXT_LENGTH = 2000
@@ -94,7 +94,7 @@ export function rpcTargets(): FuzzTarget[] {
   }
   return [
     defineTarget('HTTP/1.1 bodies', (random, keep) => {
-      const text = mutateText(random, randomRequest(random), MAX_TEXT_LENGTH)
+      const text = mutateLatin1(random, randomRequest(random), MAX_TEXT_LENGTH)
       keep(text)
       const exchange = new Http1Exchange((_bytes, done) => done())
       const headEnd = exchange.readHead(text, 0)
