@@ -109,7 +109,7 @@ await runSuite<Options>(command, {
         await suite.scenario(title, () => run({ cluster, resharding, folder }))
       }
     } finally {
-      resharding.close()
+      resharding.close(folder)
       await cluster.stop()
     }
   },

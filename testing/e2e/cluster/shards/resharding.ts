@@ -2,6 +2,8 @@
 // lost, and connected browsers and watches must carry on.
 
 import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
 import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
@@ -44,9 +46,11 @@ export class Resharding {
     return this.client.open(SOURCE_ADDRESSES)
   }
 
-  close(): void {
+  /** Stops the load, and writes its recent requests and responses to history.jsonl in `folder`. */
+  close(folder: string): void {
     this.users.stop()
     this.client.close()
+    writeFileSync(join(folder, 'history.jsonl'), this.client.logAsJsonLines())
   }
 
   /** Starts and adds shards, given as their numbers of replicas by ID. Returns a summary. */
