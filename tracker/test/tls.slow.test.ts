@@ -7,6 +7,7 @@ import { renameSync, utimesSync, writeFileSync } from 'node:fs'
 import { connect as connectHttp2 } from 'node:http2'
 import { Agent, get } from 'node:https'
 import { join } from 'node:path'
+import { text as readText } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { connect } from 'node:tls'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
@@ -47,8 +48,9 @@ test(`${RENEWAL_COUNT} certificate renewals under load cause no failed requests 
   const byHttp = (agent: Agent | false, n: number): Promise<void> =>
     new Promise((resolve, reject) => {
       get({ ...target, path: announcePath(1000 + (n % 1000)), agent }, (response) => {
-        assert.equal(response.statusCode, 200)
-        response.resume().once('end', resolve).once('error', reject)
+        readText(response)
+          .then((body) => assert.equal(response.statusCode, 200, `status ${response.statusCode}: ${body}`))
+          .then(resolve, reject)
       }).once('error', reject)
     })
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
@@ -59,8 +61,7 @@ test(`${RENEWAL_COUNT} certificate renewals under load cause no failed requests 
   const byHttp2 = async (n: number): Promise<void> => {
     const stream = session.request({ ':path': announcePath(3000 + (n % 1000)) })
     const [headers] = await once(stream, 'response')
-    assert.equal(headers[':status'], 200)
-    await once(stream.resume(), 'end')
+    assert.equal(headers[':status'], 200, `status ${headers[':status']}: ${await readText(stream)}`)
   }
 
   const browser = new WebSocket(`wss://127.0.0.1:${port}/announce`, { ca: caCertificatePem })
@@ -70,7 +71,7 @@ test(`${RENEWAL_COUNT} certificate renewals under load cause no failed requests 
   const byWebSocket = async (): Promise<void> => {
     browser.send(text)
     const [reply] = await once(browser, 'message')
-    assert.equal(JSON.parse(String(reply)).complete, 1)
+    assert.equal(JSON.parse(String(reply)).complete, 1, String(reply))
   }
 
   const load = Promise.all([

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import {
   type AnnounceReply,
   externalIpText,
@@ -13,6 +14,7 @@ import {
 } from '@skep/wire/tracker/http-tracker.ts'
 import { accessListChangeEntry } from '../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
+import { TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
 import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
 import { SERVING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import {
@@ -372,4 +374,19 @@ test('the error for a port in use names the port and --http-port', async () => {
     code: 'EADDRINUSE',
     message: new RegExp(`${sharedSetup.port}.*--http-port`),
   })
+})
+
+test('a committed announce waits for a replica thread that is preempted while it modifies the swarm', async (t) => {
+  const setup = await setUp(t)
+  const { replica } = setup
+  replica.commitResultToReport = null
+  const response = get(setup.port, `/announce?${testAnnounceQuery(1)}`)
+  await waitUntil(() => setup.frontEnd.counters().pendingNow === 1)
+  await setImmediate()
+  replica.commitResultToReport = APPLIED
+  replica.applyQueuedChanges()
+  replica.store.torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  for (let i = 0; i < 100; i++) await setImmediate()
+  replica.store.torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  assert.equal((await response).status, 200)
 })

@@ -10,6 +10,7 @@ import { accessListChangeEntry, BatchWriter, batchEntry } from '../../swarm/entr
 import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
+import { TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
 import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/local-replica.case.ts'
@@ -420,4 +421,30 @@ test('does not serve a message whose wait for a leader ended after its deadline'
   w.nowMs += 60_000
   w.advanceSeconds(1)
   assert.deepEqual([w.swarmCounts, w.counts.waitingTimedOut], [[0, 0], 1])
+})
+
+test('a committed announce waits for a replica thread that is preempted while it modifies the swarm', (t) => {
+  const w = new Fixture(t)
+  const { tracker, replica } = w
+  const toggleSeqlock = (): void => void replica.store.torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  const announceDuringWrite = (peerId: string): FakeClient => {
+    const client = new FakeClient()
+    const message = { action: 'announce', info_hash: INFO_HASH, peer_id: peerId.padEnd(20, '-'), left: 1 }
+    tracker.handleMessage(client, JSON.stringify(message), w.nowMs)
+    tracker.pendingChanges.publishToReplicaThread(replica.sharedState)
+    replica.applyQueuedChanges()
+    toggleSeqlock()
+    for (let i = 0; i < 100; i++) tracker.respondAfterCommits()
+    assert.deepEqual(client.received, [])
+    return client
+  }
+  const ann = announceDuringWrite('ann')
+  toggleSeqlock()
+  tracker.respondAfterCommits()
+  assert.equal(ann.received[0]!.incomplete, 1)
+
+  const bob = announceDuringWrite('bob')
+  tracker.runPeriodicChecks(w.nowMs + 3001)
+  assert.equal(tracker.respondAfterCommits(), false, 'the request timeout ends the retries')
+  assert.match(String(bob.received[0]!['failure reason']), /in time/)
 })

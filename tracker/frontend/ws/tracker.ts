@@ -66,8 +66,6 @@ const SPARE_OFFER_RECIPIENTS = 4
 const MAX_QUEUE_SHARE_FOR_REMOVALS = 0.5
 /** Number of `refreshPeers` calls, one per second, that it takes to visit all local peers. */
 const PEER_REFRESH_CYCLE_SECONDS = 16
-/** Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing. */
-const MAX_RESPONSE_BUILD_ATTEMPTS = 16
 
 export type WebTrackerOptions = {
   readonly store: Store
@@ -109,7 +107,6 @@ type PendingPeerChange = PendingCommit & {
   /** The client's request without its offers. It is null if there is no client. */
   readonly request: Announce | null
   offers: readonly Offer[]
-  responseAttempts: number
 }
 
 export class WebTracker {
@@ -359,7 +356,6 @@ export class WebTracker {
       offers,
       submittedAtMs: nowMs,
       timedOut: false,
-      responseAttempts: 0,
     }
     if (!servingState.diskFull && this.pendingChanges.tryAddChange(this.changeRecord, change)) {
       counts.pending++
@@ -577,10 +573,11 @@ export class WebTracker {
         this.unregisterUnauthorizedPeer(client, infoHashAndPeerId)
         this.sendAnnounceFailure(client, infoHashAndPeerId, reason)
       }
-    } else if (++change.responseAttempts < MAX_RESPONSE_BUILD_ATTEMPTS) {
+    } else {
+      // The replica thread is modifying the swarm, and may be preempted. The request timeout ends the retries.
       this.commitsToRetry.push(sequence)
       return false
-    } else this.sendAnnounceFailure(client, infoHashAndPeerId, 'tracker is busy')
+    }
     return true
   }
 

@@ -25,4 +25,4 @@ export type DeferredAnnounce = {
   readonly wantsPeerIds: boolean
 }
 
-export type AnnounceAwaitingCommit = PendingCommit & DeferredAnnounce & { responseBuildAttempts: number }
+export type AnnounceAwaitingCommit = PendingCommit & DeferredAnnounce

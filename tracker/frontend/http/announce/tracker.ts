@@ -90,11 +90,6 @@ export const SCRAPE_REQUEST = 1
 const MAX_PEERS_PER_RESPONSE = 1000
 const PEER_BUFFER_BYTES = MAX_PEERS_PER_RESPONSE * 18
 const BOTH_ADDRESS_FAMILIES_MASK = 3
-/**
- * Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing.
- * There is one attempt per event loop iteration.
- */
-const MAX_RESPONSE_BUILD_ATTEMPTS = 16
 
 export type HttpTrackerOptions = {
   readonly store: Store
@@ -472,7 +467,6 @@ export class HttpTracker {
       wantsPeerIds: !announceQuery.noPeerId,
       submittedAtMs: nowMs,
       timedOut: false,
-      responseBuildAttempts: 0,
     }
     if (!this.pendingChanges.tryAddChange(this.record, change)) {
       options.httpCounters.pendingFull++
@@ -714,7 +708,8 @@ export class HttpTracker {
 
   /**
    * Builds the response to a committed announce. Returns false if it was forwarded, or if the replica thread
-   * kept modifying the swarm during the read; the next event loop iteration then retries.
+   * kept modifying the swarm during the read; each event loop iteration then retries until the request
+   * timeout, because that thread may be preempted in the middle of a write.
    */
   private tryRespondAfterCommit(sequence: number, change: AnnounceAwaitingCommit): boolean {
     const { changeRing } = this.pendingChanges
@@ -747,10 +742,10 @@ export class HttpTracker {
           change.wantsPeerIds,
           this.intervalFor(changeRing.words, at),
         )
-    } else if (++change.responseBuildAttempts < MAX_RESPONSE_BUILD_ATTEMPTS) {
+    } else {
       this.retrySequences.push(sequence)
       return false
-    } else this.respondUnavailable('tracker is busy')
+    }
     return true
   }
 
