@@ -1,7 +1,7 @@
 // The `skep` command. Loads the requested subcommand, and converts errors to messages and exit codes.
 
 import { readFileSync } from 'node:fs'
-import { newCommand, rewriteHelpCommand } from './lib/runtime/command.ts'
+import { type Command, newCommand, rewriteHelpCommand, UsageError } from './lib/runtime/command.ts'
 import { reportError } from './lib/runtime/errors.ts'
 import { exitCodesText, OK, USAGE } from './lib/runtime/exit-codes.ts'
 import { avoidLoadingUndici } from './lib/runtime/http/without-undici.ts'
@@ -10,71 +10,75 @@ import { catchSignals } from './lib/runtime/signals.ts'
 
 type Run = (args: string[]) => Promise<number>
 
-/** Subcommands are loaded lazily to keep help and completion fast. */
-const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
-  [
-    'start',
-    'Run a tracker in this terminal, with human-readable output.',
-    async () => (await import('./tracker/commands/start/main.ts')).startCommand,
+/** The subcommands by help group. They are loaded lazily to keep help and completion fast. */
+const COMMANDS_BY_HEADING: Record<string, readonly (readonly [string, string, () => Promise<Run>])[]> = {
+  'Get started:': [
+    [
+      'start',
+      'Run a tracker and a BitTorrent client (the agent) in this terminal.',
+      async () => (await import('./tracker/commands/start/main.ts')).startCommand,
+    ],
+    [
+      'share',
+      'Print a magnet link for a file or directory, and seed it.',
+      async () => (await import('./agent/commands/share.ts')).shareCommand,
+    ],
+    [
+      'download',
+      'Download a magnet link or .torrent file.',
+      async () => (await import('./agent/commands/download.ts')).downloadCommand,
+    ],
   ],
-  [
-    'share',
-    'Print a magnet link for a file or directory, and seed it.',
-    async () => (await import('./agent/commands/share.ts')).shareCommand,
+  'Use a running Skep:': [
+    [
+      'agent',
+      'Add and manage the torrents of a running agent, or run an agent without a tracker.',
+      async () => (await import('./agent/commands/main.ts')).agentCommand,
+    ],
+    [
+      'swarms',
+      "List, watch and register a tracker's swarms.",
+      async () => (await import('./tracker/commands/swarms/main.ts')).swarmsCommand,
+    ],
+    [
+      'ctl',
+      'Inspect and administer a running tracker.',
+      async () => (await import('./tracker/commands/ctl/main.ts')).ctlCommand,
+    ],
   ],
-  [
-    'download',
-    'Download a magnet link or .torrent file.',
-    async () => (await import('./agent/commands/download.ts')).downloadCommand,
+  'Run as a service:': [
+    [
+      'tracker',
+      'Run one tracker replica as a service.',
+      async () => (await import('./tracker/commands/start/main.ts')).trackerCommand,
+    ],
+    [
+      'multicast',
+      'Run the sidecar that serves the local network by multicast.',
+      async () => (await import('./tracker/multicast/main.ts')).multicastCommand,
+    ],
+    [
+      'operator',
+      'Run tracker clusters on Kubernetes.',
+      async () => (await import('./operator/main.ts')).operatorCommand,
+    ],
   ],
-  [
-    'tracker',
-    'Run one tracker replica as a service.',
-    async () => (await import('./tracker/commands/start/main.ts')).trackerCommand,
+  'Tools:': [
+    [
+      'announce',
+      'Test a tracker: announce two peers and check that each is returned to the other.',
+      async () => (await import('./tracker/commands/announce/command.ts')).announceCommand,
+    ],
+    [
+      'discover',
+      'Find trackers on the local network, by multicast.',
+      async () => (await import('./tracker/commands/discover.ts')).discoverCommand,
+    ],
+    ['bench', 'Benchmark a tracker: skep bench udp, skep bench bridge.', async () => bench],
+    ['completion', 'Print completions for bash, zsh or fish.', async () => completions],
   ],
-  [
-    'ctl',
-    'Inspect and administer a running replica through its control API.',
-    async () => (await import('./tracker/commands/ctl/main.ts')).ctlCommand,
-  ],
-  [
-    'agent',
-    'Download and seed torrents: run an agent, or control a running one.',
-    async () => (await import('./agent/commands/main.ts')).agentCommand,
-  ],
-  [
-    'multicast',
-    'Run the sidecar that serves the local network by multicast.',
-    async () => (await import('./tracker/multicast/main.ts')).multicastCommand,
-  ],
-  [
-    'discover',
-    'Find trackers on the local network, by multicast.',
-    async () => (await import('./tracker/commands/discover.ts')).discoverCommand,
-  ],
-  [
-    'announce',
-    'Test a tracker: announce two peers and check that each is returned to the other.',
-    async () => (await import('./tracker/commands/announce/command.ts')).announceCommand,
-  ],
-  [
-    'publish',
-    'Register the names, sizes and seeders of torrents with a tracker.',
-    async () => (await import('./tracker/commands/publish.ts')).publishCommand,
-  ],
-  [
-    'swarms',
-    'List, show or watch swarms. Requires a cluster token.',
-    async () => (await import('./tracker/commands/swarms/main.ts')).swarmsCommand,
-  ],
-  [
-    'operator',
-    'Run tracker clusters on Kubernetes.',
-    async () => (await import('./operator/main.ts')).operatorCommand,
-  ],
-  ['bench', 'Benchmark a tracker: skep bench udp, skep bench bridge.', async () => bench],
-  ['completion', 'Print completions for bash, zsh or fish.', async () => completions],
-]
+}
+const COMMANDS = Object.values(COMMANDS_BY_HEADING).flat()
 
 /**
  * Long-running commands. They survive a closed output pipe, and some catch stop signals while still loading.
@@ -104,7 +108,9 @@ async function completions(args: string[]): Promise<number> {
   const { ctlShellCompletions } = await import('./tracker/commands/ctl/main.ts')
   const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
   const { AGENT_FLAG_NAMES } = await import('./agent/startup/options.ts')
-  const { PUBLISH_SHELL_COMPLETIONS } = await import('./tracker/commands/publish.ts')
+  const { newShareCommand } = await import('./agent/commands/share.ts')
+  const { newDownloadCommand } = await import('./agent/commands/download.ts')
+  const flagsOf = ({ options }: Command): string[] => options.map(({ long }) => long!)
   const { startCommandExtraFlags } = await import('./tracker/commands/start/flags.ts')
   const { SWARMS_SHELL_COMPLETIONS } = await import('./tracker/commands/swarms/main.ts')
   const { DISCOVER_SHELL_COMPLETIONS, MULTICAST_SHELL_COMPLETIONS } = await import(
@@ -118,9 +124,9 @@ async function completions(args: string[]): Promise<number> {
     subcommands: {
       ctl: await ctlShellCompletions(),
       bench: ['udp', 'bridge'],
-      publish: PUBLISH_SHELL_COMPLETIONS,
+      share: flagsOf(newShareCommand()),
+      download: flagsOf(newDownloadCommand()),
       swarms: SWARMS_SHELL_COMPLETIONS,
-
       agent: [...AGENT_WORDS, ...AGENT_FLAG_NAMES],
       multicast: MULTICAST_SHELL_COMPLETIONS,
       discover: DISCOVER_SHELL_COMPLETIONS,
@@ -131,23 +137,32 @@ async function completions(args: string[]): Promise<number> {
 async function run(args: string[]): Promise<number> {
   const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
-  const program = newCommand('skep', 'A highly available BitTorrent tracker, replicated with Raft.')
+  if (args[0] === 'publish')
+    throw new UsageError("unknown command 'publish'; to share a file or directory, use skep share PATH")
+  const program = newCommand(
+    'skep',
+    'A highly available BitTorrent tracker, and a client to share and download files.',
+  )
   program.version(version, '-V, --version', 'Show the version.').enablePositionalOptions()
+  program.usage('<command> [options]\n       skep [<command>] --help\n       skep --version')
+  program.configureHelp({ visibleOptions: () => [], subcommandTerm: (command) => command.name() })
   program.addHelpText('after', exitCodesText())
   let code = OK
-  for (const [name, summary, load] of COMMANDS)
-    program
-      .command(name)
-      .description(summary)
-      .argument('[args...]')
-      .usage('[options]')
-      .helpOption(false)
-      .allowUnknownOption()
-      .passThroughOptions()
-      .exitOverride()
-      .action(async (rest: string[]) => {
-        code = await (await load())(rest)
-      })
+  for (const [heading, commands] of Object.entries(COMMANDS_BY_HEADING))
+    for (const [name, summary, load] of commands)
+      program
+        .command(name)
+        .helpGroup(heading)
+        .description(summary)
+        .argument('[args...]')
+        .usage('[options]')
+        .helpOption(false)
+        .allowUnknownOption()
+        .passThroughOptions()
+        .exitOverride()
+        .action(async (rest: string[]) => {
+          code = await (await load())(rest)
+        })
   await program.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
   return code
 }

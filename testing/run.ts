@@ -11,6 +11,7 @@ import { join, relative, resolve } from 'node:path'
 import { type RunOptions, run } from 'node:test'
 import { spec, type TestEvent } from 'node:test/reporters'
 import { parseArgs } from 'node:util'
+import { NO_REGISTRY } from './harness/environment.ts'
 import { reportMissingPrerequisite } from './prerequisites.ts'
 import { projectFiles, ROOT, transitiveImportsOf } from './project-files.ts'
 
@@ -129,6 +130,7 @@ if (values.help) {
 }
 // Share a compile cache, because the processes load mostly the same modules.
 process.env.NODE_COMPILE_CACHE ??= join(ROOT, 'node_modules/.cache/compiled')
+Object.assign(process.env, NO_REGISTRY)
 
 const testFiles = (positionals.length > 0 ? positionals : [ROOT]).flatMap((argument) => {
   const path = relative(ROOT, resolve(ROOT, argument))

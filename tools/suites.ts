@@ -3,6 +3,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
+import { NO_REGISTRY } from '../testing/harness/environment.ts'
 
 /** A one-line description, followed by the arguments of each `node` command to run, separated by spaces. */
 type Suite = readonly [description: string, ...commands: string[]]
@@ -78,6 +79,7 @@ function main([script = '', name = '', ...args]: string[]): number {
     return isHelp ? 0 : 64
   }
   process.chdir(join(import.meta.dirname, '..'))
+  Object.assign(process.env, NO_REGISTRY)
   const [, ...commands] = suites[name]!
   for (const command of commands) {
     const argv = [...command.split(' '), ...args]

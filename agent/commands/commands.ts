@@ -53,7 +53,7 @@ export const runAgentCommands = (args: string[]): Promise<number> =>
 
 async function runSubcommand(subcommand: AgentSubcommand, command: Command, args: string[]) {
   const options = command.opts()
-  const client = await connectToAgent(command, process.env)
+  const client = await connectToAgent(options, process.env)
   try {
     const interruptSignal =
       options.watch || options.wait ? catchSignals().startupSignal : new AbortController().signal

@@ -1,16 +1,17 @@
-// Determines the address and token of the agent to connect to, from command-line options or from the agent's
-// data directory. Error messages never include the token.
+// Determines the address and token of the agent to connect to, from command-line options, from the given
+// data directory or from the running agents. Error messages never include the token.
 
+import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type Command, ExitError, UsageError } from '@skep/runtime/command.ts'
+import { type Command, ExitError, type OptionValues, UsageError } from '@skep/runtime/command.ts'
 import { describeFileError } from '@skep/runtime/errors.ts'
 import { NO_PERMISSION, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { findInstance, type Instance, notRunningError } from '@skep/runtime/instances.ts'
 import { trustCaFile } from '@skep/runtime/tls/trust.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { AgentClient } from './connection.ts'
 
-const DEFAULT_DATA_DIR = './skep-data/agent'
 /** The file in the agent's data directory that contains the token for its control port. */
 const CONTROL_TOKEN_FILE_NAME = 'control-token'
 /** The file in the agent's data directory that contains the HOST:PORT of its control port. */
@@ -21,31 +22,47 @@ export const addConnectionOptions = (command: Command): Command =>
   command
     .option(
       '--agent <host:port>',
-      'Control address of the agent; https://HOST:PORT for TLS. Default: read from --data-dir.',
+      'Control address of the agent; https://HOST:PORT for TLS. Default: that of the running agent.',
     )
     .option('--ca <file>', 'Additional CA certificates to trust (PEM).')
     .option(
       '--data-dir <folder>',
-      `Data directory of the agent, which contains its token. Default: ${DEFAULT_DATA_DIR}. [SKEP_AGENT_DATA_DIR]`,
+      'Data directory of skep start or skep agent. Default: that of the running agent. [SKEP_AGENT_DATA_DIR]',
     )
     .option('--token-file <file>', 'Token file to use instead of the one in --data-dir. [SKEP_AGENT_TOKEN]')
 
+/** Returns the registry entry of the agent whose control port listens at `control`. */
+export const agentInstanceOf = (dataDir: string, control: string): Instance => ({
+  kind: 'agent',
+  dataDir,
+  secretFile: join(dataDir, CONTROL_TOKEN_FILE_NAME),
+  // `::` also accepts IPv4, and a container may have no IPv6 loopback address.
+  control: control.replace(/^(\[::\]|0\.0\.0\.0):/, '127.0.0.1:'),
+})
+
 /** Connects to the agent that the options select. Rejects with an `ExitError`. */
-export async function connectToAgent(command: Command, environment: NodeJS.ProcessEnv): Promise<AgentClient> {
-  const { agent, ca, dataDir, tokenFile } = command.opts()
+export async function connectToAgent(
+  options: OptionValues,
+  environment: NodeJS.ProcessEnv,
+): Promise<AgentClient> {
+  const { agent, ca, dataDir, tokenFile } = options
   await trustCaFile(ca ?? null)
-  const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || DEFAULT_DATA_DIR)
-  const address =
-    agent ??
-    (await readTrimmedFile(join(folder, CONTROL_ADDRESS_FILE_NAME)).then(
-      // `::` also accepts IPv4, and a container may have no IPv6 loopback address.
-      (saved) => saved.replace(/^\[::\]:/, '127.0.0.1:'),
-      () => `127.0.0.1:${CONTROL_PORT}`,
-    ))
-  return await AgentClient.open(
-    normalizeAgentAddress(address),
-    await loadControlToken(folder, tokenFile, environment.SKEP_AGENT_TOKEN),
-  )
+  const given = agent === undefined ? undefined : normalizeAgentAddress(agent)
+  const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || environment.SKEP_DATA_DIR)
+  const isSelected = ({ kind, control }: Instance): boolean =>
+    kind === 'agent' &&
+    (given === undefined || given.replace(/^https:\/\//, '').replace(/^localhost:/, '127.0.0.1:') === control)
+  const instance = folder ? await readAgentInstance(folder) : findInstance(undefined, isSelected, environment)
+  const token = await loadControlToken(tokenFile, environment.SKEP_AGENT_TOKEN, instance)
+  return await AgentClient.open(given ?? instance?.control ?? `127.0.0.1:${CONTROL_PORT}`, token)
+}
+
+/** Returns the agent of a data directory, which need not be registered, as in a read-only container. */
+async function readAgentInstance(folder: string): Promise<Instance> {
+  const hasToken = (dir: string): boolean => existsSync(join(dir, CONTROL_TOKEN_FILE_NAME))
+  const dataDir = !hasToken(folder) && hasToken(join(folder, 'agent')) ? join(folder, 'agent') : folder
+  const saved = readTrimmedFile(join(dataDir, CONTROL_ADDRESS_FILE_NAME))
+  return agentInstanceOf(dataDir, await saved.catch(() => `127.0.0.1:${CONTROL_PORT}`))
 }
 
 /** Normalizes an address to `HOST:PORT` or `https://HOST:PORT`, adding the default port if needed. */
@@ -57,9 +74,14 @@ function normalizeAgentAddress(text: string): string {
   return `${secure.toLowerCase()}${url.hostname}:${url.port || CONTROL_PORT}`
 }
 
-async function loadControlToken(folder: string, file: string | undefined, variable = ''): Promise<string> {
-  const path = file ?? join(folder, CONTROL_TOKEN_FILE_NAME)
+async function loadControlToken(
+  file: string | undefined,
+  variable = '',
+  instance?: Instance,
+): Promise<string> {
+  const path = file ?? instance?.secretFile ?? ''
   const fromFile = file !== undefined || variable === ''
+  if (fromFile && path === '') throw notRunningError('agent', ', or with --agent and --token-file')
   const token = fromFile
     ? await readTrimmedFile(path).catch((error: unknown) => throwTokenFileError(path, error))
     : variable

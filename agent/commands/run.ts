@@ -14,6 +14,7 @@ import {
   TEMPORARY,
   UNAVAILABLE,
 } from '@skep/runtime/exit-codes.ts'
+import { registerInstance } from '@skep/runtime/instances.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { addFlags, resolveConfig } from '@skep/runtime/options/flags.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
@@ -30,6 +31,7 @@ import {
   colocatedTrackerApiUrls,
 } from '../startup/options.ts'
 import { PortInUseError } from '../startup/ports.ts'
+import { agentInstanceOf } from './connection-options.ts'
 
 /** Shutdown timeout in milliseconds. Final announces and disk flushes normally take a few seconds at most. */
 const SHUTDOWN_TIMEOUT_MS = 12_000
@@ -70,6 +72,7 @@ export async function runAgent(args: string[]): Promise<number> {
       trackerApiUrls: colocatedTrackerApiUrls(process.env),
       colocatedCluster: colocatedClusterFromEnv(process.env),
     })
+    registerInstance(agentInstanceOf(config.dataDir, endpoints.control), log)
     log.info({ ...endpoints, pid: process.pid }, 'ready')
     collectGarbageAfterStartup()
     // Build the pairing instructions for the IPC message that tells `skep start` that the agent is ready.

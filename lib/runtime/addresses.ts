@@ -1,4 +1,4 @@
-// Lists this machine's IP addresses in URL form.
+// This machine's IP addresses: lists them in URL form, and recognizes loopback and wildcard addresses.
 
 import { networkInterfaces } from 'node:os'
 
@@ -14,3 +14,11 @@ export function addressesForHost(host: string): string[] {
   found.sort((a, b) => Number(b.internal) - Number(a.internal))
   return found.map(({ address }) => (family === 'IPv6' ? `[${address}]` : address))
 }
+
+/** True for a URL host that is a loopback address. */
+export const isLoopbackHost = (hostname: string): boolean =>
+  /^(127(\.\d+){3}|localhost|\[::1\])$/.test(hostname)
+
+/** Returns the address at which this machine reaches a listener that is bound to `host`. */
+export const connectAddressOf = (host: string): string =>
+  host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host

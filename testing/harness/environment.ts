@@ -2,6 +2,9 @@
 
 const { NODE_COMPILE_CACHE } = process.env
 
+/** A registry that cannot be created, so that the processes of tests and of the user never find each other. */
+export const NO_REGISTRY = { XDG_STATE_HOME: '/dev/null' }
+
 /**
  * Returns `PATH`, Node's compile cache setting (which halves startup time) and `overrides`. It sets
  * `SKEP_AGENT=off` by default, so that `skep start` runs no agent. If a test enables the agent, it does not
@@ -11,6 +14,7 @@ export const bareEnvironment = (
   overrides: Readonly<Record<string, string>> = {},
 ): Record<string, string> => ({
   PATH: process.env.PATH!,
+  ...NO_REGISTRY,
   SKEP_AGENT: 'off',
   SKEP_AGENT_PORT_MAPPING: 'off',
   ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }),
@@ -18,5 +22,7 @@ export const bareEnvironment = (
 })
 
 /** Returns this process's environment without the SKEP_* variables, which would configure a child. */
-export const environmentWithoutSkepVariables = (): NodeJS.ProcessEnv =>
-  Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
+export const environmentWithoutSkepVariables = (): NodeJS.ProcessEnv => ({
+  ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_'))),
+  ...NO_REGISTRY,
+})

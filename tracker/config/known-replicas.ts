@@ -3,6 +3,7 @@
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { isLoopbackHost } from '@skep/runtime/addresses.ts'
 
 export const KNOWN_REPLICAS_FILE_NAME = 'replicas.json'
 
@@ -37,9 +38,6 @@ function localClusterDataDirs(dataDir: string): string[] {
     return []
   }
 }
-
-export const isLoopbackHost = (hostname: string): boolean =>
-  /^(127(\.\d+){3}|localhost|\[::1\])$/.test(hostname)
 
 /**
  * Returns the control API URL of the local replica that has the HTTP port `httpUrl`, or null if that is on

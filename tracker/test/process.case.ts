@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { UsageError } from '@skep/runtime/command.ts'
-import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { bareEnvironment, NO_REGISTRY } from '@skep/testing/harness/environment.ts'
 import { type WatchedProcess, watchProcess } from '@skep/testing/harness/processes.ts'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
@@ -79,7 +79,7 @@ export async function ctl(...args: string[]) {
     result.text += text
   }
   const [writeStdout, writeStderr] = [writer('out'), writer('err')]
-  result.code = await ctlCommand(args, { environment: {}, writeStdout, writeStderr }).catch(
+  result.code = await ctlCommand(args, { environment: NO_REGISTRY, writeStdout, writeStderr }).catch(
     (error: unknown) => {
       if (!(error instanceof UsageError)) throw error
       writeStderr(error.message)

@@ -180,7 +180,7 @@ async function publishHybrid(cluster: Replicas, folder: string): Promise<string>
     `--data-dir=${join(folder, name)}`,
     `--network-key-file=${join(folder, 'network.key')}`,
   ]
-  await runSkep(['publish', HYBRID_TORRENT, `--passkey=${rowOf(0).passkey}`, ...flags])
+  await runSkep(['swarms', 'register', HYBRID_TORRENT, `--passkey=${rowOf(0).passkey}`, ...flags])
   assert.deepEqual(await leader.control('ChangeHybridPairs', {}), { total: 1 })
   return 'its pair of info-hashes is registered'
 }
@@ -287,7 +287,7 @@ export async function runPrivateSiteScenarios(suite: Suite, seed: number, minute
     await suite.scenario(`accounting under kills and freezes, seed ${seed}`, () =>
       runUnderFaults(cluster, new Random(seed), minutes),
     )
-    await suite.scenario('skep publish of a hybrid torrent', () => publishHybrid(cluster, folder))
+    await suite.scenario('skep swarms register of a hybrid torrent', () => publishHybrid(cluster, folder))
     await suite.scenario('--backup-credentials', () => restoreScheduledBackup(cluster, folder))
   } finally {
     for (const { program } of cluster.all) program.kill('SIGCONT')

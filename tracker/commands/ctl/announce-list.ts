@@ -34,7 +34,7 @@ export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
       ['--dns', 'Print DNS records that tell clients the tracker ports of these hosts (BEP 34).'],
     ],
     configKeys: [...CONNECTION_CONFIG_KEYS, 'udpPort', 'httpPort'],
-    runsWithoutNetworkKey: (args) => args.length > 0,
+    isOffline: (args) => args.length > 0,
     run: runAnnounceList,
   },
 ]

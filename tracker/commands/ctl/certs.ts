@@ -27,7 +27,7 @@ export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
     ],
     options: [['--out <folder>', 'Output directory (required). An existing CA in it is reused.']],
     configKeys: [],
-    runsWithoutNetworkKey: () => true,
+    isOffline: () => true,
     run: runCerts,
   },
 ]

@@ -1,9 +1,12 @@
-// What `skep ctl`, `skep swarms` and `skep publish` share to reach a tracker: where the token comes from, and
-// how a connection failure is explained. Errors name the token's source, never the token itself.
+// What `skep ctl` and `skep swarms` share to reach a tracker: which one is meant, where the token comes from,
+// and how a connection failure is explained. Errors name the token's source, never the token itself.
 
+import { resolve } from 'node:path'
 import { Code, type ConnectError } from '@connectrpc/connect'
-import { ExitError } from '@skep/runtime/command.ts'
+import { addressesForHost, isLoopbackHost } from '@skep/runtime/addresses.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
 import { FAILURE, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { findInstance, type Instance, notRunningError } from '@skep/runtime/instances.ts'
 import { networkErrorCode } from '../../admin/client/failover.ts'
 import { explainTlsError } from '../../admin/client/tls-options.ts'
 import {
@@ -13,6 +16,8 @@ import {
   readNetworkKeys,
 } from '../../admin/keys/network-key.ts'
 import { tokenSourceOf } from '../../admin/keys/token-file.ts'
+import { otherReplicaUrls } from '../../config/known-replicas.ts'
+import type { ResolvedTrackerConfig } from '../../config/table.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 
 const TOKEN_HINT =
@@ -24,6 +29,60 @@ export class CallError extends ExitError {
   constructor(message: string, exitCode: number, code: Code) {
     super(message, exitCode)
     this.connectCode = code
+  }
+}
+
+/** True for a URL host that is an address of this machine. */
+const isLocalHost = (host: string): boolean =>
+  isLoopbackHost(host) || ['0.0.0.0', '::'].flatMap(addressesForHost).includes(host)
+
+/**
+ * Finds the running replica that agrees with all that the user set, and returns the configuration with its
+ * data directory and network key. `selected` is the part of its `port` address that the user set. Throws
+ * `UsageError` if several trackers match.
+ */
+export function locateTracker(
+  { config, sources }: ResolvedTrackerConfig,
+  port: 'control' | 'http',
+  selected: { readonly hostname?: string | undefined; readonly port?: string | undefined },
+  environment: NodeJS.ProcessEnv,
+) {
+  const { networkKeyFile } = config
+  const dataDir = sources.get('dataDir') === 'default' ? undefined : config.dataDir
+  const urlOf = (instance?: Instance) =>
+    URL.parse(`${port === 'http' ? instance?.httpUrl : instance && `http://${instance.control}`}`)
+  const matches = (instance: Instance): boolean => {
+    const url = urlOf(instance)
+    const { hostname = url?.hostname, port = url?.port } = selected
+    return (
+      instance.kind === 'tracker' &&
+      (networkKeyFile === null || resolve(networkKeyFile) === instance.secretFile) &&
+      port === url?.port &&
+      (hostname === url?.hostname || (isLocalHost(hostname!) && isLoopbackHost(url?.hostname ?? '')))
+    )
+  }
+  const instance = findInstance(dataDir, matches, environment)
+  const found = instance && { dataDir: instance.dataDir, networkKeyFile: instance.secretFile }
+  /** True if `url` is on this machine, or is a known member of the cluster. */
+  const isOwnTracker = (url: string): boolean =>
+    isLocalHost(new URL(url).hostname) ||
+    new URL(url).host === urlOf(instance)?.host ||
+    otherReplicaUrls(found?.dataDir ?? config.dataDir, port, url).length > 0
+  return {
+    instance,
+    url: urlOf(instance),
+    config: { ...config, ...found },
+    isOwnTracker,
+    /** Throws unless a token of the network key may be sent to `urls`: any server can ask for a token. */
+    assertMaySendKey(urls: readonly string[]): void {
+      if (networkKeyFile !== null) return
+      const foreign = urls.find((url) => !isOwnTracker(url))
+      if (foreign !== undefined)
+        throw new UsageError(
+          `${foreign} is not a known replica, so it gets a token only with --token-file or --network-key-file`,
+        )
+      if (!instance && !dataDir) throw notRunningError('tracker', ', --network-key-file or --token-file')
+    },
   }
 }
 
@@ -50,7 +109,8 @@ export function credentialsOf(
         return (await readNetworkKeys(keyPath)).keys.map(derive)
       } catch (error) {
         if (!(error instanceof NetworkKeyError)) throw error
-        throw new CallError(`no token: ${error.message}. ${TOKEN_HINT}`, FAILURE, Code.Unauthenticated)
+        const hint = /permission denied/.test(error.message) ? 'Use sudo, or set --token-file' : TOKEN_HINT
+        throw new CallError(`no token: ${error.message}. ${hint}`, FAILURE, Code.Unauthenticated)
       }
     },
   }

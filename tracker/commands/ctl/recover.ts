@@ -18,7 +18,7 @@ export const RECOVER_COMMANDS: readonly CtlSubcommand[] = [
     summary: 'Rebuild the cluster from one stopped replica after a permanent loss of quorum.',
     options: [['--force', 'Perform the recovery. Without this flag, only report what would be lost.']],
     configKeys: ['dataDir'],
-    runsWithoutNetworkKey: () => true,
+    isOffline: () => true,
     run: runRecover,
   },
 ]

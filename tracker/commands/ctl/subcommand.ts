@@ -2,6 +2,7 @@
 // errors become messages with a cause and a fix. The files in the parent folder define the subcommands.
 
 import { Code, ConnectError } from '@connectrpc/connect'
+import { connectAddressOf } from '@skep/runtime/addresses.ts'
 import { type Command, ExitError, UsageError } from '@skep/runtime/command.ts'
 import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
@@ -12,7 +13,7 @@ import { httpsOptionsForCa } from '../../admin/client/tls-options.ts'
 import { otherReplicaUrls } from '../../config/known-replicas.ts'
 import { resolveTrackerConfig } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
-import { connectionFailure, credentialsOf } from './connection.ts'
+import { connectionFailure, credentialsOf, locateTracker } from './connection.ts'
 
 /** The configuration keys that every subcommand needs to contact a running replica. */
 export const CONNECTION_CONFIG_KEYS = ['controlHost', 'controlPort', 'dataDir', 'networkKeyFile'] as const
@@ -29,6 +30,8 @@ export type CtlContext = Invocation & {
 export type CtlSubcommand = Subcommand<CtlContext> & {
   /** Tracker options that the subcommand reads. Defaults to `CONNECTION_CONFIG_KEYS`. */
   readonly configKeys?: readonly ConfigKey[]
+  /** Returns true if the subcommand contacts no replica, so that it needs no key and looks for none. */
+  readonly isOffline?: (args: readonly string[]) => boolean
   /** Returns true if the subcommand can run without a network key. */
   readonly runsWithoutNetworkKey?: (args: readonly string[]) => boolean
   /** Returns true if the subcommand acts on the selected replica, so that no other one may be tried. */
@@ -42,8 +45,8 @@ export async function runSubcommand(
   args: string[],
   io = PROCESS_IO,
 ) {
-  const { config } = resolveTrackerConfig(command, io.environment)
   const options = command.opts()
+  const { config, assertMaySendKey } = selectReplica(subcommand, command, args, io.environment)
   const secure = httpsOptionsForCa(options.ca)
   let url = `http${secure === null ? '' : 's'}://${formatEndpoint({ host: config.controlHost, port: config.controlPort })}`
   const otherUrls =
@@ -53,8 +56,13 @@ export async function runSubcommand(
   const credentials = credentialsOf(config, options.tokenFile, io.environment)
   const invocation = createInvocation(options, io)
   try {
-    const tokens = await credentials.loadTokens().catch((error: unknown) => {
-      if (credentials.isDerived && subcommand.runsWithoutNetworkKey?.(args)) return []
+    const loadTokens = async () => {
+      if (credentials.isDerived) assertMaySendKey([url, ...(options.fallback === undefined ? [] : otherUrls)])
+      return await credentials.loadTokens()
+    }
+    const tokens = await loadTokens().catch((error: unknown) => {
+      if (credentials.isDerived && (subcommand.isOffline?.(args) || subcommand.runsWithoutNetworkKey?.(args)))
+        return []
       throw error
     })
     const client = clusterClient(url, tokens, secure, {
@@ -73,6 +81,36 @@ export async function runSubcommand(
     if (!(failure instanceof ExitError) || failure instanceof UsageError) throw failure
     invocation.printToStderr(failure.message)
     return failure.exitCode
+  }
+}
+
+/** Returns the configuration with the address, data directory and key of the replica that the user means. */
+function selectReplica(
+  { isOffline, targetsOneReplica }: CtlSubcommand,
+  command: Command,
+  args: string[],
+  environment: NodeJS.ProcessEnv,
+) {
+  const resolved = resolveTrackerConfig(command, environment)
+  const { config: given, sources } = resolved
+  if (isOffline?.(args)) return { config: given, assertMaySendKey: () => {} }
+  const host = connectAddressOf(given.controlHost)
+  const hostname =
+    sources.get('controlHost') === 'default' ? undefined : host.includes(':') ? `[${host}]` : host
+  const port = sources.get('controlPort') === 'default' ? undefined : String(given.controlPort)
+  const { config, instance, url, assertMaySendKey } = locateTracker(
+    resolved,
+    'control',
+    { hostname, port },
+    environment,
+  )
+  // Otherwise, repeating `skep ctl stop` would stop one replica after the other.
+  if (targetsOneReplica?.(args) && !port && instance?.isSubstitute)
+    throw new UsageError(`replica r0 is not running; select another one, as with --control-port ${url!.port}`)
+  const controlHost = (hostname ?? url?.hostname ?? host).replace(/^\[|\]$/g, '')
+  return {
+    assertMaySendKey,
+    config: { ...config, controlHost, controlPort: Number(url?.port ?? given.controlPort) },
   }
 }
 

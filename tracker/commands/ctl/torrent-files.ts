@@ -1,4 +1,4 @@
-// Reads .torrent files and registers hybrid torrents, for `skep publish` and `skep ctl hybrids`.
+// Reads .torrent files and registers hybrid torrents, for `skep swarms register` and `skep ctl hybrids`.
 
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'

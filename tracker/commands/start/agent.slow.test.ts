@@ -30,7 +30,7 @@ test('skep start runs an agent on a free port if the default is taken, and resta
   assert.notEqual(port, 5550)
   assert.equal((await httpGet(port, '/readyz')).status, 200)
 
-  const listed = spawnSkep(t, ['agent', 'list', '--json', `--data-dir=${join(dataDir, 'agent')}`])
+  const listed = spawnSkep(t, ['agent', 'list', '--json', `--data-dir=${dataDir}`])
   assert.deepEqual([(await listed.ended).code, listed.text()], [0, '[]\n'])
 
   const http = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]

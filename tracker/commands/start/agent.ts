@@ -62,14 +62,12 @@ export function agentArgs(
   })
   return [
     'agent',
-    `--data-dir=${agentDataDir(config.dataDir)}`,
+    `--data-dir=${join(config.dataDir, 'agent')}`,
     `--log-format=${config.logFormat === 'auto' ? 'pretty' : config.logFormat}`,
     ...(file === null ? [] : [`--config=${file}`]),
     ...forwarded,
   ]
 }
-
-const agentDataDir = (dataDir: string): string => join(dataDir, 'agent')
 
 /** The message that the agent sends once it is running. */
 type AgentReadyMessage = {
@@ -192,7 +190,7 @@ function agentBanner(
   { control, listenPort, downloadDir, invitation }: AgentReadyMessage,
   dataDir: string,
 ): string {
-  const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', agentDataDir(dataDir)]
+  const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', dataDir]
   const agentCommand = (subcommand: string): string =>
     `${skepCommand()} ${quoteShellWords(['agent', subcommand, ...where])}`
   const webUiText = process.stdout.isTTY

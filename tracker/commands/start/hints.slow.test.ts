@@ -19,7 +19,7 @@ const AGENT_VARIABLES = {
 
 /** Runs `skep start` in `cwd`, with the default directories, until its agent is ready. */
 async function start(t: TestContext, cwd: string, args: readonly string[] = [], variables = {}) {
-  const env = bareEnvironment({ ...AGENT_VARIABLES, ...variables })
+  const env = bareEnvironment({ ...AGENT_VARIABLES, XDG_STATE_HOME: cwd, ...variables })
   const skep = spawnSkep(t, ['start', ...LOCAL_FLAGS_WITH_JSON_LOGS, ...AGENT_FLAGS, ...args], { cwd, env })
   await skep.waitForOutput(/Web UI .*\n/)
   const port = Number(/\(agent\) is running: control port \S+:(\d+)/.exec(skep.text())![1])
@@ -44,8 +44,9 @@ async function start(t: TestContext, cwd: string, args: readonly string[] = [], 
 
 test('the commands in the banner work, and so do the options that the agent recommends', async (t) => {
   const cwd = createTempDir(t)
+  const env = bareEnvironment({ XDG_STATE_HOME: cwd })
   const run = async (command: string, exitCode = 0): Promise<string> => {
-    const { ended, text } = spawnSkep(t, command.split(' '), { cwd })
+    const { ended, text } = spawnSkep(t, command.split(' '), { cwd, env })
     assert.equal((await ended).code, exitCode, `${command}: ${text()}`)
     return text()
   }
@@ -59,7 +60,7 @@ test('the commands in the banner work, and so do the options that the agent reco
     run(hint('Control API')),
     run(hint('Download').replace('MAGNET|FILE|URL', `magnet:?xt=urn:btih:${'1'.repeat(40)}`)),
   ])
-  const list = spawnSkep(t, hint('Progress').split(' '), { cwd })
+  const list = spawnSkep(t, hint('Progress').split(' '), { cwd, env })
   await list.waitForOutput(/11111111/)
   list.child.kill()
   const hostFlags = /restart with (\S+ [\d.]+)/.exec(pairing)![1]!.split(' ')

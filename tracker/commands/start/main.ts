@@ -3,6 +3,7 @@
 
 import { ExitError, newCommand } from '@skep/runtime/command.ts'
 import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { registerInstance } from '@skep/runtime/instances.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import { catchSignals, ForcedExitError, type Signals } from '@skep/runtime/signals.ts'
@@ -25,6 +26,7 @@ import {
   runCluster,
   shardCountOf,
 } from './cluster.ts'
+import { trackerInstanceOf } from './instance.ts'
 
 /** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
 export const trackerCommand = (args: string[]): Promise<number> =>
@@ -107,6 +109,7 @@ async function runServerCommand(
         version: skepVersion(),
         log,
         signal,
+        onListening: (...ports) => registerInstance(trackerInstanceOf(config, ...ports), log),
       }),
       signals.second,
     ])

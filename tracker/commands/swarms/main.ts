@@ -1,5 +1,5 @@
-// Implements `skep swarms`, which lists, shows and watches swarms through the gRPC/Connect API with a
-// read-only token. Output is a table, or JSON with `--json`.
+// Implements `skep swarms`, which lists, shows, watches and registers swarms through the gRPC/Connect API.
+// Output is a table, or JSON with `--json`.
 
 import { Code } from '@connectrpc/connect'
 import { type Command, ExitError, integerArgumentParser, newCommand } from '@skep/runtime/command.ts'
@@ -9,22 +9,25 @@ import { createInvocation, runSubcommands, type Subcommand } from '@skep/runtime
 import { deriveListingToken } from '../../admin/keys/network-key.ts'
 import { CallError } from '../ctl/connection.ts'
 import { FailoverClient, type SwarmsContext } from './api-client.ts'
-import { addConnectionFlags, trackerConnectionOf } from './connection-options.ts'
+import { addConnectionFlags, type TrackerConnection, trackerConnectionOf } from './connection-options.ts'
 import { listSwarms, SORT_KEYS, watchSwarmList } from './list.ts'
+import { REGISTER_COMMAND } from './register.ts'
 import { showSwarm } from './show.ts'
 
 /** Subcommands and flags for shell completion. */
 export const SWARMS_SHELL_COMPLETIONS = [
-  ...['list', 'show', '--json', '--watch', '--filter', '--sort', '--reverse', '--limit'],
-  ...['--http', '--token-file', '--data-dir'],
+  ...['list', 'show', 'register', '--json', '--watch', '--filter', '--sort', '--reverse', '--limit'],
+  ...['--http', '--token-file', '--data-dir', '--port', '--passkey', '--replace'],
 ]
+
+type SwarmsSubcommand = Subcommand<SwarmsContext & { readonly connection: TrackerConnection }>
 
 const WATCH_OPTION = [
   '--watch',
   'Keep showing changes until Ctrl-C. With --json, print one line per change.',
 ] as const
 
-const SUBCOMMANDS: readonly Subcommand<SwarmsContext>[] = [
+const SUBCOMMANDS: readonly SwarmsSubcommand[] = [
   {
     name: 'list',
     summary: 'List swarms with their names, sizes and peer counts, largest first.',
@@ -51,25 +54,29 @@ const SUBCOMMANDS: readonly Subcommand<SwarmsContext>[] = [
     options: [WATCH_OPTION],
     run: showSwarm,
   },
+  REGISTER_COMMAND,
 ]
 
 export const swarmsCommand = (args: string[]): Promise<number> =>
   runSubcommands(
-    newCommand('skep swarms', 'List, inspect and watch swarms. Requires a token or the network key.'),
+    newCommand('skep swarms', "List, watch and register a tracker's swarms."),
     SUBCOMMANDS,
     args,
-    (command) => addConnectionFlags(command),
+    (command, subcommand) =>
+      addConnectionFlags(command, subcommand === REGISTER_COMMAND ? ['controlPort'] : []),
     runSubcommand,
   )
 
-async function runSubcommand(subcommand: Subcommand<SwarmsContext>, command: Command, args: string[]) {
+async function runSubcommand(subcommand: SwarmsSubcommand, command: Command, args: string[]) {
   const options = command.opts()
   const connection = trackerConnectionOf(command)
-  const service = new FailoverClient(connection, await connection.loadTokens(deriveListingToken))
+  // Registering usually needs no token, so it loads one itself.
+  const tokens = subcommand === REGISTER_COMMAND ? [] : await connection.loadTokens(deriveListingToken)
+  const service = new FailoverClient(connection, tokens)
   // Only `--watch` catches process signals, so that it can exit cleanly.
   const signal = options.watch ? catchSignals().startupSignal : new AbortController().signal
   try {
-    return await subcommand.run({ ...createInvocation(options), service, signal }, ...args)
+    return await subcommand.run({ ...createInvocation(options), connection, service, signal }, ...args)
   } catch (error) {
     if (!(error instanceof CallError) || error.connectCode !== Code.Unauthenticated) throw error
     throw new ExitError(`${service.activeBaseUrl} ${connection.rejectionAdvice}`)

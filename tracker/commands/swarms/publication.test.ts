@@ -42,7 +42,7 @@ test('any torrent name is sanitized into a valid Publish request', () => {
   assert.equal(sanitizePublishedName('\n\ud800 '), '?')
 })
 
-test('the output of `skep publish` says whether a torrent is new, already registered, or registered with other metadata', () => {
+test('the output of `skep swarms register` says whether a torrent is new, already registered, or registered with other metadata', () => {
   const sent = buildPublishRequest(metainfo, metainfo.infoHashV1, 6881)
   const text = (name: string, known: boolean) =>
     formatPublishResult(
@@ -51,10 +51,10 @@ test('the output of `skep publish` says whether a torrent is new, already regist
     ).summaryText
   assert.match(
     text(sent.name, false),
-    /^Published: a gnp\.iso\n {2}5\.0 GiB in 2 files, pieces of 256\.0 KiB$/,
+    /^Registered: a gnp\.iso\n {2}5\.0 GiB in 2 files, pieces of 256\.0 KiB$/,
   )
-  assert.match(text(sent.name, true), /^Already published/)
-  assert.match(text('other', true), /^Not changed: already published as other, .*\n.*--replace/)
+  assert.match(text(sent.name, true), /^Already registered/)
+  assert.match(text('other', true), /^Not changed: already registered as other, .*\n.*--replace/)
 })
 
 test('table rows fit the terminal width and contain no escape sequences from names', () => {

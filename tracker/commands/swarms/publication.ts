@@ -72,11 +72,11 @@ export function formatPublishResult(
   const file = `${sanitizeForTerminal(request.name)}, ${formatTorrentMetadata(request)}`
   const summary = matchesPublication(request, registered)
     ? [
-        `${known ? 'Already published' : 'Published'}: ${sanitizeForTerminal(registered.name)}`,
+        `${known ? 'Already registered' : 'Registered'}: ${sanitizeForTerminal(registered.name)}`,
         `  ${formatTorrentMetadata(registered)}`,
       ]
     : [
-        `Not changed: already published as ${sanitizeForTerminal(registered.name)}, ${formatTorrentMetadata(registered)}`,
+        `Not changed: already registered as ${sanitizeForTerminal(registered.name)}, ${formatTorrentMetadata(registered)}`,
         `  This file has ${file}; to overwrite, use --replace with the cluster's network key`,
       ]
   return {

@@ -3,6 +3,7 @@
 // together. A failure of the listing thread does not stop the replica.
 
 import type { MessagePort } from 'node:worker_threads'
+import { connectAddressOf } from '@skep/runtime/addresses.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import { startListing } from '../../admin/listing/start.ts'
@@ -119,7 +120,3 @@ export async function openHttp(
     },
   }
 }
-
-/** Returns the local address at which a server bound to `host` can be reached. */
-export const connectAddressOf = (host: string): string =>
-  host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host

@@ -10,6 +10,13 @@ import { openHealthListener } from '../listeners/health.ts'
 import { loadPublicTls } from '../listeners/tls.ts'
 import { prepareDataDirAndLoadKey } from './data-dir.ts'
 
+/** The bound addresses and ports on which a replica accepts announces. */
+export type AnnounceListeners = {
+  readonly hosts: readonly string[]
+  readonly udpPort: number
+  readonly httpPort: number
+}
+
 export type ReplicaRunOptions = {
   readonly overridableConfig: OverridableConfig
   readonly version: string
@@ -21,6 +28,8 @@ export type ReplicaRunOptions = {
    * loopback.
    */
   readonly allowFaultsOnLoopback?: boolean
+  /** Called when the control API listens, and again with the announce ports whenever those were opened. */
+  readonly onListening?: (controlPort: number, announce?: AnnounceListeners) => void
 }
 
 export type BaseServices = Awaited<ReturnType<typeof openBaseServices>>
@@ -45,6 +54,7 @@ export async function openBaseServices(options: ReplicaRunOptions) {
     const controlListener = new ControlListener(overridableConfig, version, networkKey.watchedKeys, tls, log)
     await controlListener.listen()
     stops.push(() => controlListener.close())
+    options.onListening?.(controlListener.server.port)
 
     // Health probes have their own port and thread, so work on this thread cannot delay them.
     const healthListener = await openHealthListener(controlListener)

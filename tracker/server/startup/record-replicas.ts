@@ -2,6 +2,7 @@
 
 import { rename, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { connectAddressOf } from '@skep/runtime/addresses.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import {
@@ -12,7 +13,6 @@ import {
 import type { TrackerConfig } from '../../config/types.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
-import { connectAddressOf } from '../listeners/http.ts'
 
 const UPDATE_INTERVAL_MS = 2000
 

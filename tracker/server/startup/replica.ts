@@ -93,6 +93,8 @@ async function startReplica(base: BaseServices): Promise<RunningReplica> {
     const core = await startReplicaThreadAndUdp(base, stops)
     const { replica, store, udp } = core
     const http = await openHttpAndEnableControlApi(core, stops)
+    const listeners = { hosts: http.hosts, udpPort: udp.ports.udp, httpPort: http.port }
+    base.onListening?.(controlListener.server.port, listeners)
     return {
       ports: {
         ...udp.ports,
@@ -116,12 +118,7 @@ async function startReplica(base: BaseServices): Promise<RunningReplica> {
       ]),
       stop: ({ purge }) => stop(purge).then(base.close),
       enterStandby: async () => {
-        const lastRun = {
-          ...(await replica.status()),
-          udpPort: udp.ports.udp,
-          httpPort: http.port,
-          hosts: http.hosts,
-        }
+        const lastRun = { ...(await replica.status()), ...listeners }
         await stop(false)
         return await enterStandby(base, lastRun, () => startReplica(base))
       },

@@ -1,4 +1,4 @@
-// Tests `skep publish` and `skep swarms` against a real tracker. Their unit tests cover the behavior that
+// Tests `skep swarms register` and `skep swarms` against a real tracker. Their unit tests cover the behavior that
 // needs no tracker.
 
 import { join } from 'node:path'
@@ -28,7 +28,8 @@ const connectionFlags = ({ url, dataDir }: RunningTracker): string[] => [
 
 const testPublish: TestStep = async ({ url }) => {
   const { code, out } = await spawnSkep(
-    'publish',
+    'swarms',
+    'register',
     TORRENT_PATH,
     '--http',
     new URL(url).host,
@@ -64,7 +65,7 @@ const testWatchSwarms: TestStep = async (served) => {
   const next = async () => JSON.parse(await watcher.nextLine())
   ensure((await next())?.change === 'reset', 'the watch did not start with a reset')
   ensure((await next())?.seeders === 1, 'the watch did not report the swarm')
-  await spawnSkep('publish', TORRENT_PATH, ...where, '--port', '4101').ended
+  await spawnSkep('swarms', 'register', TORRENT_PATH, ...where, '--port', '4101').ended
   const changed = await next()
   ensure(changed.change === 'swarm' && changed.seeders === 2, changed)
   watcher.child.kill('SIGINT')
@@ -80,12 +81,12 @@ const testKeyRequired: TestStep = async (served) => {
     ensure(set.code === 0, set)
   }
   await settings('token')
-  const own = await spawnSkep('publish', TORRENT_PATH, ...connectionFlags(served)).ended
+  const own = await spawnSkep('swarms', 'register', TORRENT_PATH, ...connectionFlags(served)).ended
   ensure(own.code === 0, own)
   // 0.0.0.0 reaches this tracker, but the command must take it for one on another machine.
   const elsewhere = ['--http', `0.0.0.0:${new URL(url).port}`, '--data-dir', dataDir]
   for (const more of [[], ['--replace'], ['--http', `127.0.0.1:9,${elsewhere[1]}`]]) {
-    const foreign = await spawnSkep('publish', TORRENT_PATH, ...elsewhere, ...more).ended
+    const foreign = await spawnSkep('swarms', 'register', TORRENT_PATH, ...elsewhere, ...more).ended
     ensure(foreign.code !== 0 && foreign.err.includes('--token-file'), foreign)
   }
   const response = await fetch(`${url}/skep.tracker.v1.Tracker/Publish`, {
@@ -106,7 +107,7 @@ const testKeyRequired: TestStep = async (served) => {
 
 const STEPS: readonly (readonly [string, TestStep])[] = [
   [
-    'skep publish registers both swarms of a hybrid torrent and prints a magnet link with this tracker',
+    'skep swarms register registers both swarms of a hybrid torrent and prints a magnet link with this tracker',
     testPublish,
   ],
   ['skep swarms list --json lists both swarms', testListSwarms],

@@ -82,7 +82,7 @@ export async function renderPage(
       : publicAnnounceUrls(publicUrls, [{ udpPort, httpPort: sources.httpPort(), requiresTls: secure }])
   const hidesStats = sources.statsPort === 'health'
   if (hidesStats && (path === '/stats' || path === '/metrics')) {
-    // The announce URLs are public, and `skep publish` reads them from /stats.
+    // The announce URLs are public, and `skep swarms register` reads them from /stats.
     const error = `${path} is served only on the health port (--stats-port health)`
     return { status: 403, contentType: 'application/json', body: `${JSON.stringify({ error, announce })}\n` }
   }

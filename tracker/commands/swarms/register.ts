@@ -1,46 +1,30 @@
-// Implements `skep publish FILE.torrent...`, which registers torrents and their seeder with a tracker through
-// the gRPC/Connect API, and prints the result and a magnet link. An existing registration is changed only
-// with `--replace`.
+// Implements `skep swarms register FILE.torrent...`, which registers torrents and their seeder with a tracker
+// through the Publish call of the gRPC/Connect API, and prints the result and a magnet link. An existing
+// registration is changed only with `--replace`.
 
 import { Code, ConnectError } from '@connectrpc/connect'
-import { ExitError, integerArgumentParser, newCommand, UsageError } from '@skep/runtime/command.ts'
+import { isLoopbackHost } from '@skep/runtime/addresses.ts'
+import { ExitError, integerArgumentParser, UsageError } from '@skep/runtime/command.ts'
 import { printErrorLines } from '@skep/runtime/errors.ts'
 import { OK } from '@skep/runtime/exit-codes.ts'
-import { createInvocation } from '@skep/runtime/subcommand.ts'
+import { createInvocation, type Invocation, type Subcommand } from '@skep/runtime/subcommand.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { PublishResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
-import { clusterClient } from '../admin/client/client.ts'
-import { isLoopbackHost } from '../config/known-replicas.ts'
-import { CallError } from './ctl/connection.ts'
-import { changeHybridPairs, type HybridPair, readTorrentFile } from './ctl/torrent-files.ts'
-import { fetchAnnounceUrls } from './swarms/announce-urls.ts'
-import { FailoverClient } from './swarms/api-client.ts'
-import {
-  addConnectionFlags,
-  type TrackerConnection,
-  trackerConnectionOf,
-} from './swarms/connection-options.ts'
-import { swarmJson } from './swarms/json.ts'
-import { buildPublishRequest, formatPublishResult, matchesPublication } from './swarms/publication.ts'
+import { clusterClient } from '../../admin/client/client.ts'
+import { CallError } from '../ctl/connection.ts'
+import { changeHybridPairs, type HybridPair, readTorrentFile } from '../ctl/torrent-files.ts'
+import { fetchAnnounceUrls } from './announce-urls.ts'
+import { FailoverClient } from './api-client.ts'
+import type { TrackerConnection } from './connection-options.ts'
+import { swarmJson } from './json.ts'
+import { buildPublishRequest, formatPublishResult, matchesPublication } from './publication.ts'
 
 /** Default listen port of BitTorrent clients. */
 const DEFAULT_PEER_PORT = 6881
 const MAX_TORRENT_FILE_ARGS = 10_000
 const REMOTE_TOKEN_HINT = 'a tracker on another machine gets a token only with --token-file'
-
-/** The flags of `skep publish`, for shell completion. */
-export const PUBLISH_SHELL_COMPLETIONS = [
-  '--http',
-  '--port',
-  '--passkey',
-  '--replace',
-  '--json',
-  '--token-file',
-  '--data-dir',
-  '--control-port',
-]
 
 type PublishFlags = {
   readonly port: number
@@ -54,36 +38,39 @@ type PublishFileResult = {
   readonly hybridPair?: HybridPair
 }
 
-export async function publishCommand(args: string[]): Promise<number> {
-  const command = addConnectionFlags(
-    newCommand('skep publish', 'Register the names, sizes and seeders of torrents with a tracker.'),
-    ['controlPort'],
-  )
-    .argument('<file.torrent...>', 'v1, v2 or hybrid torrents')
-    .option(
+export const REGISTER_COMMAND: Subcommand<Invocation & { readonly connection: TrackerConnection }> = {
+  name: 'register',
+  summary: 'Register the names, sizes and seeders of .torrent files with a tracker.',
+  args: [['<file.torrent...>', 'v1, v2 or hybrid torrents']],
+  options: [
+    [
       '--port <port>',
-      'Listen port of the client on this machine that seeds the torrents.',
+      `Listen port of the client on this machine that seeds the torrents. Default: ${DEFAULT_PEER_PORT}.`,
       integerArgumentParser(1, 65_535),
-      DEFAULT_PEER_PORT,
-    )
-    .option(
+    ],
+    [
       '--passkey <passkey>',
       'Your passkey for a private tracker, or an announce URL that contains it.',
       (text) => skepPasskeyOf(text) ?? text,
-      '',
-    )
-    .option('--replace', "Replace an existing registration. Requires the cluster's network key.")
-    .option('--json', 'Print JSON instead of text.')
-    .parse(args, { from: 'user' })
-  const options = command.opts<PublishFlags>()
-  if (command.args.length > MAX_TORRENT_FILE_ARGS)
-    throw new UsageError(`at most ${MAX_TORRENT_FILE_ARGS} files can be published at once`)
+    ],
+    ['--replace', "Replace an existing registration. Requires the cluster's network key."],
+  ],
+  run: ({ connection, options }, ...files) =>
+    registerFiles(connection, { port: DEFAULT_PEER_PORT, passkey: '', ...options }, files),
+}
+
+async function registerFiles(
+  connection: TrackerConnection,
+  options: PublishFlags,
+  files: string[],
+): Promise<number> {
+  if (files.length > MAX_TORRENT_FILE_ARGS)
+    throw new UsageError(`at most ${MAX_TORRENT_FILE_ARGS} files can be registered at once`)
   const outcomes: PublishFileResult[] = []
-  const connection = trackerConnectionOf(command)
   if (options.replace && !connection.maySendControlToken)
     throw new UsageError(`--replace needs a token, and ${REMOTE_TOKEN_HINT} or --network-key-file`)
   const publisher = await createTorrentPublisher(connection, options)
-  for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
+  for (const path of files) outcomes.push(await publishFile(publisher, path, options))
   const pairs = outcomes.flatMap(({ hybridPair }) => hybridPair ?? [])
   if (pairs.length > 0 && connection.maySendControlToken) await registerHybridPairs(connection, pairs)
   else if (pairs.length > 0 && options.passkey !== '') warnOfUnregisteredPairs(REMOTE_TOKEN_HINT)
@@ -119,7 +106,7 @@ async function registerHybridPairs(
     const client = clusterClient(connection.controlUrl, tokens, connection.tlsOptions)
     await changeHybridPairs(client, pairs)
   } catch (error) {
-    if (!(error instanceof CallError || error instanceof ConnectError)) throw error
+    if (!(error instanceof ExitError || error instanceof ConnectError)) throw error
     warnOfUnregisteredPairs(error.message)
   }
 }
@@ -168,7 +155,7 @@ async function retryPublishWithToken(
   rejection: CallError,
 ): Promise<PublishResponse> {
   const tokens = await connection.loadTokens().catch((error: unknown) => {
-    if (!(error instanceof CallError)) throw error
+    if (!(error instanceof ExitError)) throw error
     throw new ExitError(`${rejection.message}; ${error.message}`, rejection.exitCode)
   })
   const service = new FailoverClient(connection, tokens)
@@ -177,7 +164,7 @@ async function retryPublishWithToken(
   const existing = swarms.find(({ infoHash }) => Buffer.from(infoHash).equals(request.infoHash))?.publication
   if (existing !== undefined && !matchesPublication(request, existing))
     throw new ExitError(
-      `this torrent is already published as ${JSON.stringify(existing.name)}; use --replace to overwrite that`,
+      `this torrent is already registered as ${JSON.stringify(existing.name)}; use --replace to overwrite that`,
     )
   return await service.call((client) => client.publish(request))
 }
