@@ -79,6 +79,14 @@ test('precedence is flag, then environment variable, then file, then default', (
   assert.deepEqual(sources, ['flag', 'environment', 'file', 'default'])
 })
 
+test('a syntax error in a config file gives the position and never quotes the file', () => {
+  for (const value of ['"hunter2', 'hunter2: x', '*hunter2', '|hunter2', '"\\uhunter2"', '[hunter2']) {
+    const [error] = configErrorsOf({ file: yamlFile(`name: a\ntoken: ${value}\n`) })
+    assert.match(error!, /^skep\.yaml: invalid YAML/)
+    assert.doesNotMatch(error!, /hunt/)
+  }
+})
+
 test('config files may be YAML or JSON, with strings, numbers, lists and booleans', () => {
   const { memoryBytes, hosts, fullScrape, allowPrivate, keepaliveMs, denyListFile } = configFrom({
     file: yamlFile(
@@ -134,7 +142,7 @@ test('Kubernetes Service variables are ignored, while real SKEP_* options apply'
 test('malformed config files are rejected with the location of the error', () => {
   assert.match(configErrorsOf({ file: yamlFile('udp-port: [1\n') })[0]!, /^skep\.yaml: .*line 2/s)
   assert.match(configErrorsOf({ file: yamlFile('- 1\n') })[0]!, /keys and values/)
-  assert.match(configErrorsOf({ file: yamlFile('udp-port: 1\nudp-port: 2\n') })[0]!, /unique/)
+  assert.match(configErrorsOf({ file: yamlFile('udp-port: 1\nudp-port: 2\n') })[0]!, /duplicate key/)
   assert.match(
     configErrorsOf({ file: yamlFile(`# ${'x'.repeat(1024 * 1024)}`) })[0]!,
     /larger than the limit/,

@@ -3,6 +3,7 @@
 // values. All errors are reported together.
 
 import * as v from 'valibot'
+import type { YAMLError } from 'yaml'
 import { formatSuggestion } from '../suggest.ts'
 import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
 import { loadYaml } from './yaml.ts'
@@ -67,6 +68,13 @@ export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): 
   return errors.length > 0 ? { ok: false, errors } : { ok: true, config, sources }
 }
 
+/** Describes a YAML error without the parser's message, which quotes the file and may reveal a secret. */
+function describeYamlError(cause: unknown): string {
+  const { code = 'BAD_ALIAS', linePos } = cause as Partial<YAMLError>
+  const position = linePos === undefined ? '' : ` at line ${linePos[0].line}, column ${linePos[0].col}`
+  return `invalid YAML${position} (${code.toLowerCase().replaceAll('_', ' ')}); check the indentation, and quote values that contain punctuation`
+}
+
 function readFileLayer<C>(
   table: OptionTable<C>,
   path: string,
@@ -79,9 +87,9 @@ function readFileLayer<C>(
   }
   let document: unknown
   try {
-    document = loadYaml().parse(text, { maxAliasCount: 0 })
+    document = loadYaml().parse(text, { maxAliasCount: 0, logLevel: 'error' })
   } catch (cause) {
-    errors.push(`${path}: ${cause instanceof Error ? cause.message.trim() : String(cause)}`)
+    errors.push(`${path}: ${describeYamlError(cause)}`)
     return []
   }
   if (document === null || document === undefined) return []
