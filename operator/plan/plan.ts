@@ -13,7 +13,12 @@ import { keyRotationWaitReason, planNextKeyRotationStep, waitIfNetworkKeyMissing
 import * as lifecycle from './lifecycle.ts'
 import * as membership from './membership.ts'
 import { continueQuorumRecovery, startRecoveryIfAnnotated } from './recovery.ts'
-import { planRollout, planUnstartablePodRecreation, waitIfVersionSkewTooLarge } from './rollout.ts'
+import {
+  isPodRestarting,
+  planRollout,
+  planUnstartablePodRecreation,
+  waitIfVersionSkewTooLarge,
+} from './rollout.ts'
 import {
   FAILOVER_POLL_INTERVAL_MS,
   planServiceFailover,
@@ -156,7 +161,9 @@ const waitForPodsOrKeyRotation = (v: PlannerView): PlannerDecision | null => {
       return report === undefined
         ? waitDecision(
             'MemberUnreachable',
-            `${member.name} is unreachable and will be replaced after spec.replaceAfterSeconds`,
+            isPodRestarting(v, i)
+              ? `${member.name} is restarting`
+              : `${member.name} is unreachable and will be replaced after spec.replaceAfterSeconds`,
           )
         : waitDecision(
             'MemberPartitioned',

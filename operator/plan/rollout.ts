@@ -85,6 +85,14 @@ export const planRollout = (v: PlannerView): PlannerDecision | null => {
 const isPodPastResponseDeadline = (v: PlannerView, pod: ObservedPod): boolean =>
   v.nowMs - pod.createdAtMs >= FIRST_RESPONSE_DEADLINE_MS && !v.reports.has(pod.ordinal)
 
+/** True if the pod is about to be created, or was created or began to terminate less than a minute ago. */
+export const isPodRestarting = (v: PlannerView, ordinal: number): boolean => {
+  const pod = v.pods.get(ordinal)
+  if (pod === undefined) return true
+  const sinceMs = pod.isTerminating ? (v.unreachableSinceMs.get(ordinal) ?? v.nowMs) : pod.createdAtMs
+  return v.nowMs - sinceMs < FIRST_RESPONSE_DEADLINE_MS
+}
+
 const oneIfVoterElseZero = (v: PlannerView, pod: ObservedPod): number =>
   memberOfPod(v, pod.ordinal)?.isVoter === true ? 1 : 0
 
