@@ -182,8 +182,7 @@ function createRaftMember(base: StateComponents) {
     {
       ...base,
       core: base.raftCore,
-      group: 0,
-      id: identity.memberId,
+      memberId: identity.memberId,
       machine: base.membersMachine,
       feed: base.changeFeed,
       transport: network?.transport ?? NULL_TRANSPORT,
@@ -194,8 +193,8 @@ function createRaftMember(base: StateComponents) {
       snapshotLogBytes: options.snapshotLogBytes,
       isFirstStart: incarnation === 1,
       clusterVersion: () => swarmTable.clusterVersion,
-      leaderPriorityOf: (id) => roster.leadershipPreferenceOf(id),
-      transfersToHighestPriority: options.cluster?.preferHighest ?? false,
+      leaderPriorityOf: (id) => roster.leaderPriorityOf(id),
+      preferHighest: options.cluster?.preferHighest ?? false,
       isLeaderByRequestedTransfer: () => statusReports.becameLeaderByTransfer(member.term),
       onLeaseReleased: () => mainLoopCallbacks.onFramesReceived(),
       onLeadershipChange: (isLeader) => {
@@ -235,17 +234,16 @@ const createChangeFeed = (
   { options, identity }: ReplicaStartupResources,
   executorRings: FrontEndRingBuffers,
   incarnation: number,
-  swarm: SwarmMachine,
+  swarmMachine: SwarmMachine,
   isBootstrapped: () => boolean,
 ): RingFeed =>
   new RingFeed({
-    member: identity.memberId,
+    memberId: identity.memberId,
     incarnation,
     frontEndRings: [...options.frontEndRingBuffers, executorRings],
     acknowledgesBeforeCommit: options.consistency === 'relaxed',
     now: monotonicMs,
-    timeMs: () => swarm.timeMs,
-    lastAppliedBatchOf: (from) => swarm.lastBatch(from),
+    swarmMachine,
     unappliedBootstrapEntry: () =>
       isBootstrapped() ? null : bootstrapEntry(identity.bootstrapRecord as BootstrapRecord),
   })
@@ -274,9 +272,9 @@ const createStatusReports = (
   member: () => Member<PendingRingBatch>,
 ): MemberReports =>
   new MemberReports({
-    localMemberId: identity.memberId,
+    memberId: identity.memberId,
     otherMemberIds: () => member().otherMemberIds,
-    send: (to, body) => network?.transport.sendKeepalive(0, to, body),
+    send: (to, body) => network?.transport.sendKeepalive(to, body),
     onObservedAddress: (observed) => network?.recordAdvertisedAddress(observed),
     ownReport: () => ({
       version: options.softwareVersion ?? '',
@@ -330,7 +328,6 @@ const createSnapshotTransfers = (
 ): SnapshotTransfers => {
   const { replica } = member
   return new SnapshotTransfers({
-    raftGroupId: 0,
     log,
     transport: network.transport,
     now: monotonicMs,

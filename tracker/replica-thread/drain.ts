@@ -59,6 +59,6 @@ function pickNextLeaderId(parts: ReplicaComponents): number {
     confState.voters
       .filter((id) => id !== selfId && isVoter(view, id) && isCaughtUp(view, id))
       .filter((id) => statusReports.reportOf(id)?.draining !== true)
-      .sort((a, b) => roster.leadershipPreferenceOf(b) - roster.leadershipPreferenceOf(a))[0] ?? 0
+      .sort((a, b) => roster.leaderPriorityOf(b) - roster.leaderPriorityOf(a))[0] ?? 0
   )
 }

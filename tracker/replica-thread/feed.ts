@@ -8,6 +8,7 @@
 import { writeSync } from 'node:fs'
 import type { ChangeFeed, FeedBatch } from '../replica/batches/feed.ts'
 import { BatchWriter, batchEntry, MEMBER_BATCH_HEADER_WORDS } from '../swarm/entries/entry.ts'
+import type { SwarmMachine } from '../swarm/machine/machine.ts'
 import {
   APPLIED,
   type ChangeCommitResult,
@@ -58,7 +59,7 @@ type FrontEndRings = {
 }
 
 export type RingFeedOptions = {
-  readonly member: number
+  readonly memberId: number
   readonly incarnation: number
   readonly frontEndRings: readonly FrontEndRingBuffers[]
   /**
@@ -67,9 +68,7 @@ export type RingFeedOptions = {
   readonly acknowledgesBeforeCommit: boolean
   /** Returns the monotonic time in milliseconds, on the same clock as the `nowMs` arguments. */
   readonly now: () => number
-  /** Returns the cluster's replicated clock in milliseconds, as of the last applied log entry. */
-  readonly timeMs: () => number
-  readonly lastAppliedBatchOf: (member: number) => { incarnation: number; number: number }
+  readonly swarmMachine: Pick<SwarmMachine, 'timeMs' | 'lastBatch'>
   /** Returns the cluster's bootstrap entry, or null once it has been applied. */
   readonly unappliedBootstrapEntry: () => Uint8Array | null
 }
@@ -145,7 +144,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   buildNextBatch(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
     const { batchWriter, frontEndRings } = this
     const changeRanges: FrontEndChangeRange[] = []
-    batchWriter.beginBatch(this.options.member, this.options.incarnation, number)
+    batchWriter.beginBatch(this.options.memberId, this.options.incarnation, number)
     // Add peer refreshes to the batch first. Reading removes them from their ring, so they must all fit.
     frontEndRings.forEach(({ peerRefreshRing }, producer) => {
       const taken = peerRefreshRing.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_FRONT_END)
@@ -193,7 +192,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
 
   encodeEmptyBatch(number: number): Uint8Array {
     const writer = new BatchWriter(MEMBER_BATCH_HEADER_WORDS * 4)
-    writer.beginBatch(this.options.member, this.options.incarnation, number)
+    writer.beginBatch(this.options.memberId, this.options.incarnation, number)
     return writer.bytes()
   }
 
@@ -209,7 +208,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     count: number,
     wasMoved = false,
   ): void {
-    if (member !== this.options.member || incarnation !== this.options.incarnation) return
+    if (member !== this.options.memberId || incarnation !== this.options.incarnation) return
     // Batches are applied in order, so these changes belong to the oldest pending batch.
     if (this.pendingBatches[0]?.wasResultReported === false)
       this.queueCommitResult(producer, first, count, wasMoved ? MOVED : APPLIED)
@@ -217,7 +216,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
 
   /** Called when the state machine has applied a whole batch. */
   onBatchApplied(member: number, incarnation: number): void {
-    if (member !== this.options.member || incarnation !== this.options.incarnation) return
+    if (member !== this.options.memberId || incarnation !== this.options.incarnation) return
     const content = this.pendingBatches.shift()
     if (content === undefined || content.changeRanges.length === 0) return
     this.committedBatchCount++
@@ -285,11 +284,11 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   }
 
   lastAppliedEntryTimeMs(): number {
-    return this.options.timeMs()
+    return this.options.swarmMachine.timeMs
   }
 
   lastAppliedBatch(member: number): { incarnation: number; number: number } {
-    return this.options.lastAppliedBatchOf(member)
+    return this.options.swarmMachine.lastBatch(member)
   }
 
   private queueBatchResults(content: PendingRingBatch, outcome: ChangeCommitResult): void {

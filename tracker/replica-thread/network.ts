@@ -140,7 +140,7 @@ export class Network {
     return {
       onFrame: (frame) => this.handler.onFrame(frame),
       onReadFinished: () => this.handler.onReadFinished(),
-      fillRaftHeaderFields: (_group, to, stamp) => this.handler.fillRaftHeaderFields(to, stamp),
+      fillRaftHeaderFields: (to, stamp) => this.handler.fillRaftHeaderFields(to, stamp),
       rejectionForHello: (hello, rival) => this.rejectionForHello(hello, rival),
       onChannelUp: (member, channel: Channel) => {
         if (channel === APPENDS_CHANNEL) this.handler.onMemberConnected(member)

@@ -29,7 +29,7 @@ export class MemberRoster {
   }
 
   /** Returns a member's leadership preference: its `--id`, or -1 while it drains. Higher is better. */
-  leadershipPreferenceOf(id: number): number {
+  leaderPriorityOf(id: number): number {
     return this.options.isMemberDraining(id) ? -1 : this.shortIdOf(id)
   }
 

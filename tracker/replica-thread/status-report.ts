@@ -102,7 +102,7 @@ const parseAddresses = (value: unknown): AdvertisedAddress[] =>
   )
 
 export type MemberReportsOptions = {
-  readonly localMemberId: number
+  readonly memberId: number
   readonly otherMemberIds: () => readonly number[]
   readonly send: (to: number, body: Uint8Array) => void
   /** Called when another member reports having seen a member at a new address. */
@@ -144,7 +144,7 @@ export class MemberReports {
     if (report === null || !this.options.otherMemberIds().includes(frame.from)) return null
     this.reportsByMember.set(frame.from, report)
     for (const observed of report.observedAddresses)
-      if (observed.id !== this.options.localMemberId) this.options.onObservedAddress?.(observed)
+      if (observed.id !== this.options.memberId) this.options.onObservedAddress?.(observed)
     return report
   }
 
@@ -161,15 +161,15 @@ export class MemberReports {
 
   /** Returns true if this member became leader in `term` through a requested transfer. */
   becameLeaderByTransfer(term: number): boolean {
-    const { localMemberId } = this.options
+    const { memberId } = this.options
     // Accept a leadership transfer from up to two terms ago, because its election may have been repeated.
     return [...this.reportsByMember.values()].some(
-      (n) => n.transferTarget === localMemberId && n.transferTerm < term && n.transferTerm >= term - 2,
+      (n) => n.transferTarget === memberId && n.transferTerm < term && n.transferTerm >= term - 2,
     )
   }
 
   reportOf(id: number): MemberReport | null {
-    return id === this.options.localMemberId ? this.ownReport() : (this.reportsByMember.get(id) ?? null)
+    return id === this.options.memberId ? this.ownReport() : (this.reportsByMember.get(id) ?? null)
   }
 
   private ownReport(): MemberReport {

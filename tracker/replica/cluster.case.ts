@@ -69,8 +69,7 @@ class TestNode {
     this.member = new Member(
       {
         core: world.core,
-        group: 0,
-        id,
+        memberId: id,
         incarnation,
         log,
         machine: ledger,
@@ -80,12 +79,12 @@ class TestNode {
         snapshotLogBytes: 64 * 1024 * 1024,
         isFirstStart: incarnation === 1,
         transport: {
-          send: (_, to, message) => void this.send(to, RAFT_MESSAGE_FRAME, message),
-          sendBatch: (_, to, inc, number, section) =>
+          send: (to, message) => void this.send(to, RAFT_MESSAGE_FRAME, message),
+          sendBatch: (to, inc, number, section) =>
             this.send(to, BATCH_FRAME, Buffer.concat([encodeBatchIdAndVerdict(inc, number), section])),
-          sendBatchVerdict: (_, to, inc, number, verdict) =>
+          sendBatchVerdict: (to, inc, number, verdict) =>
             void this.send(to, BATCH_VERDICT_FRAME, encodeBatchIdAndVerdict(inc, number, verdict)),
-          sendKeepalive: (_, to) => void this.send(to, KEEPALIVE_FRAME, new Uint8Array()),
+          sendKeepalive: (to) => void this.send(to, KEEPALIVE_FRAME, new Uint8Array()),
           flush: () => {},
         },
         snapshotTransport: {

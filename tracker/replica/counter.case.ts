@@ -86,8 +86,7 @@ export const startReplica = async (
   const replica = new Replica(
     {
       core: await sharedTestCore(),
-      group: 0,
-      id: 1,
+      memberId: 1,
       log,
       machine: counter,
       entrySource,

@@ -6,6 +6,14 @@ import type { LogStore } from './log/log.ts'
 import type { StateMachine } from './ready-loop/state-machine.ts'
 import type { ClusterTransport } from './transport/frames/types.ts'
 
+/** Ticks per keepalive interval. The election timeout in ticks is `MAX_MISSED_KEEPALIVES` times this. */
+export const TICKS_PER_KEEPALIVE = 10
+/**
+ * Raft ticks between heartbeats. Renewing a follower's lease takes up to three heartbeats, which must fit
+ * within the lease duration with room for lost ones.
+ */
+export const TICKS_PER_HEARTBEAT = 2
+
 /** The part of the transport that a member uses. */
 export type MemberTransport = Pick<
   ClusterTransport,
@@ -26,8 +34,7 @@ export interface SnapshotTransport {
 
 export type MemberOptions<T> = {
   readonly core: Core
-  readonly group: number
-  readonly id: number
+  readonly memberId: number
   readonly incarnation: number
   readonly log: LogStore
   readonly machine: StateMachine
@@ -43,7 +50,7 @@ export type MemberOptions<T> = {
   /** Returns a member's leadership preference, where higher is better. Defaults to the member ID. */
   readonly leaderPriorityOf?: (id: number) => number
   /** If true, the leader transfers leadership to a caught-up member with a higher preference. */
-  readonly transfersToHighestPriority?: boolean
+  readonly preferHighest?: boolean
   /**
    * Returns true if this member became leader through a requested transfer. It then ignores leadership
    * preferences until the next election or membership change.

@@ -271,7 +271,7 @@ test('a requested transfer overrides the leadership preference until the members
   const request = { term: 0, to: 0 }
   const c = await Cluster.of(THREE_MEMBER_IDS, {
     memberOptions: {
-      transfersToHighestPriority: true,
+      preferHighest: true,
       isLeaderByRequestedTransfer: () => c.leader?.id === request.to && c.leader.member.term > request.term,
     },
   })

@@ -7,25 +7,29 @@ import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { unpackBatchNumber, unpackRejectionEpoch } from './batches/batches.ts'
-import type { BatchForwarder } from './batches/forward.ts'
-import type { LeaderBatcher } from './batches/leader.ts'
-import type { Linger } from './batches/linger.ts'
+import { BatchForwarder } from './batches/forward.ts'
+import { LeaderBatcher } from './batches/leader.ts'
+import { Linger } from './batches/linger.ts'
 import type { ProposalOutcome } from './batches/proposals.ts'
 import { memberIdsOf } from './directory/directory.ts'
-import { IncarnationRejected, staleCopyErrorFromHeartbeat } from './directory/incarnations.ts'
-import type { DiskFailureHandler } from './disk-stall.ts'
+import {
+  batchFromOtherProcessMessage,
+  IncarnationRejected,
+  staleCopyErrorFromHeartbeat,
+} from './directory/incarnations.ts'
+import { DiskFailureHandler } from './disk-stall.ts'
 import { EventLog } from './events.ts'
-import type { Candidacy } from './leadership/candidacy.ts'
-import type { DiskHealth } from './leadership/disk-health.ts'
+import { Candidacy } from './leadership/candidacy.ts'
+import { DiskHealth } from './leadership/disk-health.ts'
 import { LeaveJointGuard } from './leadership/joint-exit.ts'
-import type { ReadLeaseTracker } from './leadership/leases.ts'
+import { leaseDurationMs } from './leadership/lease.ts'
+import { ReadLeaseTracker } from './leadership/leases.ts'
 import type { SnapshotRecord } from './log/log.ts'
-import type { MemberOptions } from './member-options.ts'
-import { createMemberComponents, votersOf } from './member-wiring.ts'
-import { MAX_EMPTY_APPEND_BYTES, type OutgoingMessages } from './outgoing.ts'
+import { type MemberOptions, TICKS_PER_HEARTBEAT, TICKS_PER_KEEPALIVE } from './member-options.ts'
+import { MAX_EMPTY_APPEND_BYTES, OutgoingMessages } from './outgoing.ts'
 import { MemberContacts } from './peers.ts'
-import type { LeadershipTransfers } from './planned-transfers.ts'
-import type { Replica } from './ready-loop/replica.ts'
+import { LeadershipTransfers } from './planned-transfers.ts'
+import { Replica } from './ready-loop/replica.ts'
 import { raftMessageType } from './transport/frames/echo.ts'
 import {
   BATCH_FRAME,
@@ -37,11 +41,11 @@ import {
 import { decodeBatch, decodeBatchVerdict, VERDICT_BATCH_REJECTED } from './transport/frames/frame-body.ts'
 
 export class Member<T> {
-  private readonly options: MemberOptions<T>
-  private readonly diskHealth: DiskHealth
-  private readonly outgoingMessages: OutgoingMessages
-  private readonly candidacy: Candidacy
-  private raftStatus: Status
+  readonly options: MemberOptions<T>
+  readonly diskHealth: DiskHealth
+  readonly outgoingMessages: OutgoingMessages<T> = new OutgoingMessages(this)
+  readonly candidacy: Candidacy
+  raftStatus: Status
   /** The current time, as last passed in by the caller. The member has no clock of its own. */
   private nowMs: number
   /**
@@ -51,10 +55,12 @@ export class Member<T> {
   private hasJustReceivedEntries = false
   /** Start time of the last loop iteration. */
   private iterationStartMs = 0
-  private readonly linger: Linger
-  private leaveJointGuard: LeaveJointGuard
-  private readonly leadershipTransfers: LeadershipTransfers
-  private readonly diskFailureHandler: DiskFailureHandler<T>
+  readonly linger = new Linger()
+  readonly tickMs: number
+  readonly leaderPriorityOf: (id: number) => number
+  leaveJointGuard: LeaveJointGuard
+  readonly leadershipTransfers: LeadershipTransfers<T> = new LeadershipTransfers(this)
+  private readonly diskFailureHandler: DiskFailureHandler<T> = new DiskFailureHandler(this)
   readonly leaseTracker: ReadLeaseTracker
   readonly forwarder: BatchForwarder<T>
   readonly batcher: LeaderBatcher<T>
@@ -65,7 +71,7 @@ export class Member<T> {
   private memberIds: ReadonlySet<number>
   /** True once this member has been removed from the cluster. */
   isRemovedFromCluster = false
-  private readonly isMemberVersionTooOld = (id: number): boolean =>
+  readonly isMemberVersionTooOld = (id: number): boolean =>
     this.peers.isMemberVersionTooOld(id, this.options.clusterVersion?.() ?? 0)
   /** The reason why the cluster rejects this process as a stale or duplicate copy of the member, or ''. */
   private duplicateOrStaleReason = ''
@@ -74,40 +80,78 @@ export class Member<T> {
   constructor(options: MemberOptions<T>, nowMs: number) {
     this.options = options
     this.nowMs = nowMs
-    const components = createMemberComponents(options, nowMs, {
-      events: this.events,
-      peers: this.peers,
-      isMemberVersionTooOld: this.isMemberVersionTooOld,
-      now: () => this.nowMs,
-      raftStatus: () => this.raftStatus,
-      leaveJointGuard: () => this.leaveJointGuard,
-      otherMemberIds: () => this.otherMemberIds,
-
-      releaseLease: () => this.releaseLease(),
-      stopAsDuplicateOrStale: (reason) => this.stopAsDuplicateOrStale(reason),
-      onLeadershipChange: (isLeader, ms) => this.onLeadershipChange(isLeader, ms),
-      onConfigurationChange: (confState, entry) => this.onConfigurationChange(confState, entry),
-    })
-    this.linger = components.linger
-    this.leaseTracker = components.leaseTracker
-    this.diskHealth = components.diskHealth
-    this.outgoingMessages = components.outgoingMessages
-    this.forwarder = components.forwarder
-    this.batcher = components.batcher
-    this.replica = components.replica
-    this.candidacy = components.candidacy
-    this.leadershipTransfers = components.leadershipTransfers
-    this.diskFailureHandler = components.diskFailureHandler
+    const { memberId, transport } = options
+    this.tickMs = options.keepaliveMs / TICKS_PER_KEEPALIVE
+    this.leaderPriorityOf = options.leaderPriorityOf ?? ((id) => id)
+    const { tickMs, leaderPriorityOf } = this
+    const electionTicks = TICKS_PER_KEEPALIVE * MAX_MISSED_KEEPALIVES
+    this.leaseTracker = new ReadLeaseTracker(memberId, leaseDurationMs(electionTicks, tickMs), (to) =>
+      transport.sendKeepalive(to),
+    )
+    this.diskHealth = new DiskHealth(electionTicks * tickMs)
+    this.forwarder = this.createForwarder()
+    this.batcher = this.createBatcher()
+    this.replica = new Replica(
+      {
+        ...options,
+        tickMs,
+        electionTicks,
+        heartbeatTicks: TICKS_PER_HEARTBEAT,
+        entrySource: this.batcher,
+        transport: { send: (to, message) => this.outgoingMessages.send(to, message, this.nowMs) },
+        onConfigurationChange: (confState, entry) => this.onConfigurationChange(confState, entry),
+      },
+      nowMs,
+    )
+    const canVoteRightAfterStart = options.isFirstStart || this.replica.isSoleVoter
+    this.candidacy = new Candidacy(
+      { memberId, tickMs, electionTicks, leaderPriorityOf, canVoteRightAfterStart },
+      nowMs,
+    )
     this.raftStatus = this.replica.status
     this.leaveJointGuard = new LeaveJointGuard(this.replica.confState, this.replica.appliedIndex)
     this.memberIds = new Set(memberIdsOf(this.replica.confState))
     this.leaseTracker.updateTerm(this.raftStatus)
-    this.events.add(nowMs, 'started', this.raftStatus.term, options.id)
+    this.events.add(nowMs, 'started', this.raftStatus.term, options.memberId)
+  }
+
+  private createForwarder(): BatchForwarder<T> {
+    const { options, linger } = this
+    return new BatchForwarder({
+      ...options,
+      linger,
+      sendBatch: (to, number, section) =>
+        options.transport.sendBatch(to, options.incarnation, number, section),
+      resendAfterMs: options.keepaliveMs,
+      onDuplicateProcess: (incarnation, number) =>
+        this.stopAsDuplicateOrStale(batchFromOtherProcessMessage(incarnation, number)),
+    })
+  }
+
+  private createBatcher(): LeaderBatcher<T> {
+    const { options, linger, forwarder } = this
+    return new LeaderBatcher({
+      ...options,
+      linger,
+      forwarder,
+      areProposalsPaused: () => this.leaveJointGuard.pendingProposal !== null,
+      hasUncommittedEntries: () => this.replica.status.commit < this.replica.status.lastIndex,
+      sendRejection: (to, incarnation, number) =>
+        options.transport.sendBatchVerdict(to, incarnation, number, VERDICT_BATCH_REJECTED),
+      onLeadershipChange: (isLeader, nowMs) => this.onLeadershipChange(isLeader, nowMs),
+      term: () => this.replica.status.term,
+    })
+  }
+
+  /** IDs of all voters, including the outgoing ones of a joint configuration. */
+  get voterIds(): number[] {
+    const { voters, votersOutgoing } = this.replica.confState
+    return [...new Set([...voters, ...votersOutgoing])]
   }
 
   /** IDs of all other members, including learners. */
   get otherMemberIds(): number[] {
-    return [...this.memberIds].filter((id) => id !== this.options.id)
+    return [...this.memberIds].filter((id) => id !== this.options.memberId)
   }
 
   /**
@@ -354,7 +398,7 @@ export class Member<T> {
       else
         events.add(
           nowMs,
-          raftStatus.leader === this.options.id ? 'elected' : 'leader',
+          raftStatus.leader === this.options.memberId ? 'elected' : 'leader',
           raftStatus.term,
           raftStatus.leader,
         )
@@ -376,21 +420,22 @@ export class Member<T> {
       this.replica.snapshotBeingInstalled !== null
     )
       return Number.POSITIVE_INFINITY
-    return this.candidacy.nextCampaignAtMs(() => votersOf(this.replica.confState), this.nowMs)
+    return this.candidacy.nextCampaignAtMs(() => this.voterIds, this.nowMs)
   }
 
   private maybeCampaign(): void {
     if (this.raftStatus.role === 'leader' || this.nowMs < this.nextCampaignAtMs()) return
     if (this.candidacy.recordCampaign(this.nowMs))
-      this.events.add(this.nowMs, 'campaign', this.raftStatus.term, this.options.id)
+      this.events.add(this.nowMs, 'campaign', this.raftStatus.term, this.options.memberId)
     this.replica.campaign()
     this.refreshStatus()
   }
 
   /** Gives up the lease, because TimeoutNow is about to be sent. */
-  private releaseLease(): void {
+  releaseLease(): void {
     this.leadershipTransfers.timeoutNowSent = true
     this.renewLease()
+    this.options.onLeaseReleased?.()
   }
 
   /**
@@ -468,9 +513,9 @@ export class Member<T> {
   }
 
   private onConfigurationChange(confState: ConfState, entry: Entry | null): void {
-    const was = this.memberIds.has(this.options.id)
+    const was = this.memberIds.has(this.options.memberId)
     this.memberIds = new Set(memberIdsOf(confState))
-    const is = this.memberIds.has(this.options.id)
+    const is = this.memberIds.has(this.options.memberId)
     if (was && !is && entry !== null) this.markRemovedFromCluster(this.nowMs)
     if (is) this.isRemovedFromCluster = false
     if (entry !== null) this.leadershipTransfers.onMembershipChange()
@@ -484,7 +529,7 @@ export class Member<T> {
   markRemovedFromCluster(nowMs: number): void {
     if (this.isRemovedFromCluster) return
     this.isRemovedFromCluster = true
-    this.events.add(nowMs, 'removed', this.raftStatus.term, this.options.id)
+    this.events.add(nowMs, 'removed', this.raftStatus.term, this.options.memberId)
     this.renewLease()
   }
 }

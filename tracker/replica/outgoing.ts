@@ -3,72 +3,58 @@
 // last MsgTimeoutNow is kept for resending.
 
 import { MSG_APP, MSG_SNAP, MSG_TIMEOUT_NOW, MSG_VOTE_RESP, messageInfo } from '@skep/raft/message.ts'
-import type { Linger } from './batches/linger.ts'
+import type { Member } from './member.ts'
 import { raftMessageType } from './transport/frames/echo.ts'
 
 /** An append without entries is shorter than this, so longer ones need not be parsed. */
 export const MAX_EMPTY_APPEND_BYTES = 96
 
-export type OutgoingMessagesOptions = {
-  readonly send: (to: number, message: Uint8Array) => void
-  /** Returns true if `to` may be sent entries now. */
-  readonly canSendEntries: (to: number) => boolean
-  /** Handles a MsgSnap. Must copy the bytes before returning. */
-  readonly sendSnapshotMessage: (to: number, message: Uint8Array) => void
-  /** Called when a vote is granted to `to`. */
-  readonly onVoteGranted: (to: number) => void
-  /** Gives up the leader's read lease for this term. Called before TimeoutNow is sent to member `to`. */
-  readonly releaseLease: (to: number) => void
-  readonly linger: Pick<Linger, 'lingerMs'>
-}
-
-export class OutgoingMessages {
-  private readonly options: OutgoingMessagesOptions
+export class OutgoingMessages<T> {
+  private readonly member: Member<T>
   private readonly delayedAppends = new Map<number, Uint8Array>()
   private delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
   /** Number of commit notifications that were merged into another append. */
   piggybackedCount = 0
 
-  constructor(options: OutgoingMessagesOptions) {
-    this.options = options
+  constructor(member: Member<T>) {
+    this.member = member
   }
 
   /** Sends or delays a message. `message` is a view that is valid only during the call. */
   send(to: number, message: Uint8Array, nowMs: number): void {
+    const { member } = this
     switch (raftMessageType(message)) {
       case MSG_APP:
         if (message.length < MAX_EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
           if (this.delayedAppends.has(to)) this.piggybackedCount++
           this.delayedAppends.set(to, Uint8Array.from(message))
-          this.delayedAppendsDueAtMs = Math.min(
-            this.delayedAppendsDueAtMs,
-            nowMs + this.options.linger.lingerMs,
-          )
+          this.delayedAppendsDueAtMs = Math.min(this.delayedAppendsDueAtMs, nowMs + member.linger.lingerMs)
           return
         }
         // Dropping the append is safe, because Raft retransmits.
-        if (!this.options.canSendEntries(to)) return
+        if (!member.leaveJointGuard.canSendEntries(to, member.raftStatus.commit)) return
         // Every append carries the current commit index, so a delayed empty append to the same member is
         // redundant.
         if (this.delayedAppends.delete(to)) this.piggybackedCount++
         break
       case MSG_SNAP:
-        this.options.sendSnapshotMessage(to, message)
+        this.sendSnapshot(to, message, nowMs)
         return
       case MSG_VOTE_RESP:
-        if (messageInfo(message)?.reject === false) this.options.onVoteGranted(to)
+        if (messageInfo(message)?.reject === false)
+          member.candidacy.electionTimer.postponeCampaign(nowMs, member.voterIds.length)
         break
       case MSG_TIMEOUT_NOW:
         this.lastTimeoutNow = { to, message: Uint8Array.from(message) }
-        this.options.releaseLease(to)
+        member.releaseLease()
     }
-    this.options.send(to, message)
+    this.sendNow(to, message)
   }
 
   /** Resends the last TimeoutNow, which may have been lost. */
   resendTimeoutNow(): void {
-    if (this.lastTimeoutNow !== null) this.options.send(this.lastTimeoutNow.to, this.lastTimeoutNow.message)
+    if (this.lastTimeoutNow !== null) this.sendNow(this.lastTimeoutNow.to, this.lastTimeoutNow.message)
   }
 
   /** Discards all delayed messages. Called when the term changes. */
@@ -84,8 +70,22 @@ export class OutgoingMessages {
 
   sendDelayedAppendsIfDue(nowMs: number): void {
     if (nowMs < this.delayedAppendsDueAtMs) return
-    for (const [to, message] of this.delayedAppends) this.options.send(to, message)
+    for (const [to, message] of this.delayedAppends) this.sendNow(to, message)
     this.delayedAppends.clear()
     this.delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
+  }
+
+  private sendNow(to: number, message: Uint8Array): void {
+    if (!this.member.isMemberVersionTooOld(to)) this.member.options.transport.send(to, message)
+  }
+
+  private sendSnapshot(to: number, message: Uint8Array, nowMs: number): void {
+    const { member } = this
+    if (member.isMemberVersionTooOld(to)) {
+      member.peers.recordSnapshotWithheld(to)
+      return
+    }
+    member.events.add(nowMs, 'snapshot sent', member.term, to)
+    member.options.snapshotTransport?.sendSnapshot(to, message)
   }
 }

@@ -3,11 +3,8 @@
 // up and able to write to disk.
 
 import type { Status } from '@skep/raft'
-import type { EventLog } from './events.ts'
-import type { DiskHealth } from './leadership/disk-health.ts'
 import { LeadershipTransfer, pickNextLeader } from './leadership/transfer.ts'
-import type { OutgoingMessages } from './outgoing.ts'
-import type { Replica } from './ready-loop/replica.ts'
+import type { Member } from './member.ts'
 
 /** Maximum number of entries by which an automatically chosen next leader may be behind. */
 const MAX_NEXT_LEADER_LAG_ENTRIES = 10_000
@@ -17,24 +14,8 @@ const MAX_NEXT_LEADER_LAG_ENTRIES = 10_000
  */
 const LEADER_PRIORITY_CHECK_KEEPALIVES = 10
 
-export type LeadershipTransfersOptions = {
-  readonly memberId: number
-  readonly keepaliveMs: number
-  /** How long the target of a leadership transfer may take to catch up. */
-  readonly catchUpTimeoutMs: number
-  readonly leaderPriorityOf: (id: number) => number
-  readonly transfersToHighestPriority: boolean
-  /** Returns true if this member became leader through a requested transfer. */
-  readonly isLeaderByRequestedTransfer: () => boolean
-  readonly replica: Replica
-  readonly diskHealth: DiskHealth
-  readonly events: EventLog
-  readonly outgoingMessages: OutgoingMessages
-  readonly batcher: { isPausedForTransfer: boolean }
-}
-
-export class LeadershipTransfers {
-  private readonly options: LeadershipTransfersOptions
+export class LeadershipTransfers<T> {
+  private readonly member: Member<T>
   private activeTransfer: {
     readonly transfer: LeadershipTransfer
     readonly onFinished: (reason: string) => void
@@ -50,8 +31,8 @@ export class LeadershipTransfers {
   /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
   timeoutNowSent = false
 
-  constructor(options: LeadershipTransfersOptions) {
-    this.options = options
+  constructor(member: Member<T>) {
+    this.member = member
   }
 
   get inProgress(): boolean {
@@ -81,22 +62,22 @@ export class LeadershipTransfers {
    * otherwise with the reason.
    */
   transfer(to: number, nowMs: number): Promise<string> {
-    const { replica, diskHealth, memberId } = this.options
+    const { replica, diskHealth, options } = this.member
     if (!replica.isLeader) return Promise.resolve('this member is not the leader')
     if (this.activeTransfer !== null) return Promise.resolve('a leadership transfer is already in progress')
     const target = to === 0 ? this.pickNextLeaderId(nowMs) : to
     if (target === 0) return Promise.resolve('no other voter is reachable and up to date')
-    if (target === memberId) return Promise.resolve('')
+    if (target === options.memberId) return Promise.resolve('')
     if (!diskHealth.canWriteToDisk(target, nowMs))
       return Promise.resolve(`member ${target} cannot write to its disk`)
     return this.beginTransfer(target, nowMs)
   }
 
   private beginTransfer(target: number, nowMs: number): Promise<string> {
-    const { replica, events, catchUpTimeoutMs } = this.options
+    const { replica, events, candidacy } = this.member
     const { term } = replica.status
-    const transfer = new LeadershipTransfer(target, term, nowMs + catchUpTimeoutMs)
-    this.options.batcher.isPausedForTransfer = true
+    const transfer = new LeadershipTransfer(target, term, nowMs + candidacy.electionTimer.timeoutMs)
+    this.member.batcher.isPausedForTransfer = true
     events.add(nowMs, 'transfer', term, target)
     return new Promise((onFinished) => {
       this.activeTransfer = { transfer, onFinished }
@@ -105,10 +86,10 @@ export class LeadershipTransfers {
 
   /** Returns the best member to take over leadership, or 0 if no member is eligible. */
   pickNextLeaderId(nowMs: number): number {
-    const { memberId, replica, diskHealth, leaderPriorityOf } = this.options
+    const { options, replica, diskHealth, leaderPriorityOf } = this.member
     const fit = (other: number): boolean => diskHealth.canWriteToDisk(other, nowMs)
     return pickNextLeader(
-      memberId,
+      options.memberId,
       replica.status.lastIndex,
       MAX_NEXT_LEADER_LAG_ENTRIES,
       replica.progress(),
@@ -123,7 +104,7 @@ export class LeadershipTransfers {
       this.startAutomaticTransfer(nowMs)
       return
     }
-    const { replica, outgoingMessages, events, keepaliveMs } = this.options
+    const { replica, outgoingMessages, events, options } = this.member
     const { transfer, onFinished } = this.activeTransfer
     const step = transfer.nextStep({
       nowMs,
@@ -139,12 +120,12 @@ export class LeadershipTransfers {
       this.timeoutNowSentAtMs = nowMs
     } else if (step.kind === 'wait') {
       // Resend TimeoutNow, because it may be lost and Raft sends it only once.
-      if (!this.timeoutNowSent || nowMs < this.timeoutNowSentAtMs + keepaliveMs / 10) return
+      if (!this.timeoutNowSent || nowMs < this.timeoutNowSentAtMs + options.keepaliveMs / 10) return
       this.timeoutNowSentAtMs = nowMs
       outgoingMessages.resendTimeoutNow()
     } else {
       this.activeTransfer = null
-      this.options.batcher.isPausedForTransfer = false
+      this.member.batcher.isPausedForTransfer = false
       const reason = step.kind === 'failed' ? step.reason : ''
       if (reason !== '') events.add(nowMs, 'transfer failed', status.term, transfer.targetId, reason)
       onFinished(reason)
@@ -152,7 +133,7 @@ export class LeadershipTransfers {
   }
 
   private startAutomaticTransfer(nowMs: number): void {
-    const { replica, leaderPriorityOf, transfersToHighestPriority, memberId, keepaliveMs } = this.options
+    const { replica, leaderPriorityOf, options } = this.member
     if (!replica.isLeader) return
     // A sole voter may hold a lease again after TimeoutNow, because the target of that transfer is no longer
     // a voter and cannot campaign.
@@ -165,15 +146,16 @@ export class LeadershipTransfers {
       return
     }
     if (
-      !transfersToHighestPriority ||
-      nowMs < this.priorityCheckedAtMs + LEADER_PRIORITY_CHECK_KEEPALIVES * keepaliveMs
+      !options.preferHighest ||
+      nowMs < this.priorityCheckedAtMs + LEADER_PRIORITY_CHECK_KEEPALIVES * options.keepaliveMs
     )
       return
     this.isLeaderByRequestedTransfer ||=
-      this.hasSameMembersSinceElection && this.options.isLeaderByRequestedTransfer()
+      this.hasSameMembersSinceElection && options.isLeaderByRequestedTransfer?.() === true
     if (this.isLeaderByRequestedTransfer) return
     this.priorityCheckedAtMs = nowMs
     const to = this.pickNextLeaderId(nowMs)
-    if (to !== 0 && leaderPriorityOf(to) > leaderPriorityOf(memberId)) void this.beginTransfer(to, nowMs)
+    if (to !== 0 && leaderPriorityOf(to) > leaderPriorityOf(options.memberId))
+      void this.beginTransfer(to, nowMs)
   }
 }

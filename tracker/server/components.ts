@@ -106,7 +106,7 @@ export const udpOptionsOf = (
   limits: {
     requestTimeoutMs: requestTimeoutMsOf(config),
     maxResponseBytes: config.udpMaxResponseBytes,
-    floodChangesPerSecond: config.floodThreshold / ringBuffersByWorker.length,
+    floodThreshold: config.floodThreshold / ringBuffersByWorker.length,
   },
 })
 

@@ -8,7 +8,7 @@ import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import { leaseDurationMs } from '../replica/leadership/lease.ts'
-import { TICKS_PER_KEEPALIVE } from '../replica/member-wiring.ts'
+import { TICKS_PER_KEEPALIVE } from '../replica/member-options.ts'
 import { BootstrapError } from '../replica/membership/bootstrap/flow.ts'
 import type { MembershipRequest } from '../replica/membership/requests.ts'
 import { BULK_CHANNEL } from '../replica/transport/frames/types.ts'
@@ -342,7 +342,7 @@ export class Cluster {
       sharedServingState,
       ringBuffers,
       injectedBug: options.injectedBug,
-      rateLimitChangesPerSecond: options.rateLimitChangesPerSecond,
+      floodThreshold: options.floodThreshold,
       seed: this.memberSeedGenerator.nextUint32() | 0,
       onResponseSent: (to, bytes) => this.onResponseSentToClient(node, to, bytes),
       onChangesSubmitted: (...of) => this.checkers.recordSubmittedChanges(nodeNumber, ...of),

@@ -100,7 +100,7 @@ export type FrontEndDependencies = {
   readonly seed: number
   readonly injectedBug: InjectedBug | null
   /** The rate of changes at which rate limiting starts (`--flood-threshold`). 0 disables rate limiting. */
-  readonly rateLimitChangesPerSecond: number
+  readonly floodThreshold: number
   /** Called for each response that is sent. */
   readonly onResponseSent: (to: Endpoint, bytes: Uint8Array) => void
   /**
@@ -159,7 +159,7 @@ export class FrontEnd {
       requestTimeoutMs: REQUEST_TIMEOUT_MS,
       admission: createChangeAdmission({
         store,
-        changesPerSecond: parts.rateLimitChangesPerSecond,
+        floodThreshold: parts.floodThreshold,
         maxPendingChanges: changeRing.slotCount,
         seed: seed | 1,
       }),

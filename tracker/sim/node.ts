@@ -24,7 +24,7 @@ export type ClusterOptions = {
   readonly maxClockDriftFraction: number
   readonly injectedBug: InjectedBug | null
   /** Rate of changes at which front ends start rate limiting. 0 disables it. */
-  readonly rateLimitChangesPerSecond: number
+  readonly floodThreshold: number
   readonly startMemberProcess: StartMemberProcess
   readonly raftCore: Core
   readonly printTraceLine: ((line: string) => void) | null

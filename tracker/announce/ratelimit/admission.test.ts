@@ -27,7 +27,7 @@ function setUp() {
   const applier = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   const admission = new ChangeAdmission({
     store,
-    changesPerSecond: CHANGES_PER_SECOND,
+    floodThreshold: CHANGES_PER_SECOND,
     maxPendingChanges: 32_768,
     seed: 1,
   })
@@ -136,7 +136,7 @@ test('rejects a passkey that has written a quarter of the transfer feed, until t
   const site = new TestSite()
   const admission = new ChangeAdmission({
     store: site.store,
-    changesPerSecond: 5000,
+    floodThreshold: 5000,
     maxPendingChanges: 1024,
     seed: 1,
   })

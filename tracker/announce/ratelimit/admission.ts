@@ -46,7 +46,7 @@ const NO_PEER_BUFFER = new Uint16Array(0)
 export type AdmissionOptions = {
   readonly store: Store
   /** Changes per second above which the busiest senders are limited. 0 disables all limits. */
-  readonly changesPerSecond: number
+  readonly floodThreshold: number
   /** Capacity of the front end's queue of uncommitted changes. */
   readonly maxPendingChanges: number
   readonly seed: number
@@ -54,7 +54,7 @@ export type AdmissionOptions = {
 
 /** Returns a front end's admission control, or null if rate limiting is disabled. */
 export const createChangeAdmission = (options: AdmissionOptions): ChangeAdmission | null =>
-  options.changesPerSecond === 0 ? null : new ChangeAdmission(options)
+  options.floodThreshold === 0 ? null : new ChangeAdmission(options)
 
 export class ChangeAdmission {
   readonly rateLimiter: RateLimiter
@@ -66,11 +66,11 @@ export class ChangeAdmission {
   /** Maximum number of joins per sender within a peer lifetime. Infinity while the table has enough space. */
   maxJoinsPerSender = Number.POSITIVE_INFINITY
 
-  constructor({ store, changesPerSecond, maxPendingChanges, seed }: AdmissionOptions) {
+  constructor({ store, floodThreshold, maxPendingChanges, seed }: AdmissionOptions) {
     this.store = store
     this.announcer = new Announcer(store, seed)
     this.ledger = new SessionLedger(store)
-    this.rateLimiter = new RateLimiter(changesPerSecond, seed, maxPendingChanges * MAX_QUEUE_SHARE_FOR_BURSTS)
+    this.rateLimiter = new RateLimiter(floodThreshold, seed, maxPendingChanges * MAX_QUEUE_SHARE_FOR_BURSTS)
     this.joinsBySender = new DecayingCounters(JOIN_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
   }
 

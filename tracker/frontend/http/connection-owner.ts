@@ -5,9 +5,10 @@ import type { Socket } from 'node:net'
 import type { StallDetector } from '../../threads/stall-detector.ts'
 import type { HttpTracker } from './announce/tracker.ts'
 import type { FastPathParser } from './fast-path.ts'
+import type { PageDataSources } from './pages/pages.ts'
 import type { TrustedNetworks } from './request/address.ts'
 import type { HttpCounts } from './request/counters.ts'
-import type { RequestHead } from './request/messages.ts'
+import type { RequestHead, RpcHandler } from './request/messages.ts'
 import type { Router } from './router.ts'
 import type { AddressQuota, ConnectionSource, EventLoopWorkBudget, Schedulable } from './scheduling.ts'
 
@@ -38,6 +39,12 @@ export type ConnectionOwner = {
    */
   readonly fastPathParser: FastPathParser
   readonly router: Router
+  readonly rpc: RpcHandler
+  readonly pageDataSources: PageDataSources & { readonly httpPort: () => number }
+  /** If true, pages served over TLS have a Strict-Transport-Security header. */
+  readonly hsts: boolean
+  /** Logs an unexpected error. The client gets a 500. */
+  readonly onError: (error: unknown) => void
   readonly supportsWebSockets: boolean
   /** Whether TLS is disabled, accepted or required. */
   readonly tlsMode: 'off' | 'optional' | 'required'

@@ -5,38 +5,22 @@ import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
 import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
 import { HTTP_UNAVAILABLE, RETRY_AFTER_SECONDS } from './announce/responses.ts'
-import { ANNOUNCE_REQUEST, type HttpTracker, SCRAPE_REQUEST } from './announce/tracker.ts'
-import { PAGE_HEADERS, type Page, type PageDataSources, renderPage, textPage } from './pages/pages.ts'
-import { addressText, type ClientAddress, type TrustedNetworks } from './request/address.ts'
-import type { HttpCounts } from './request/counters.ts'
+import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from './announce/tracker.ts'
+import type { ConnectionOwner } from './connection-owner.ts'
+import { PAGE_HEADERS, type Page, renderPage, textPage } from './pages/pages.ts'
+import { addressText, type ClientAddress } from './request/address.ts'
 import {
   connectErrorResponse,
   type HttpResponse,
   headerValue,
   type RequestHead,
-  type RpcHandler,
   toHttpResponse,
 } from './request/messages.ts'
 import { appendPasskeyToQuery, matchTrackerRoute } from './routes.ts'
-import { type ConnectionSource, type EventLoopWorkBudget, PAGE_RENDER_WORK_UNITS } from './scheduling.ts'
+import { type ConnectionSource, PAGE_RENDER_WORK_UNITS } from './scheduling.ts'
 
 /** HTTP Strict Transport Security (RFC 6797) for 180 days. */
 const HSTS = { 'Strict-Transport-Security': 'max-age=15552000' }
-
-export type RouterOptions = {
-  readonly tracker: HttpTracker
-  readonly rpc: RpcHandler
-  readonly pageDataSources: PageDataSources & { readonly httpPort: () => number }
-  readonly httpCounters: HttpCounts
-  readonly trustedProxyNetworks: TrustedNetworks
-  readonly workBudget: EventLoopWorkBudget
-  /** If true, plaintext requests are redirected to HTTPS. */
-  readonly requireTls: boolean
-  /** If true, pages served over TLS have a Strict-Transport-Security header. */
-  readonly hsts: boolean
-  /** Logs an unexpected error. The client gets a 500. */
-  readonly onError: (error: unknown) => void
-}
 
 export type HttpRequest = {
   readonly head: RequestHead
@@ -48,24 +32,24 @@ export type HttpRequest = {
 }
 
 export class Router {
-  private readonly options: RouterOptions
+  private readonly owner: ConnectionOwner
 
-  constructor(options: RouterOptions) {
-    this.options = options
+  constructor(owner: ConnectionOwner) {
+    this.owner = owner
   }
 
   /** True if the request's body must be read before it is routed. */
   needsBodyBeforeRouting({ path }: RequestHead): boolean {
-    return this.options.rpc.handlesPath(path)
+    return this.owner.rpc.handlesPath(path)
   }
 
   /** Returns the response to a request. Never rejects, but may never settle if the client disconnects. */
   async route(request: HttpRequest): Promise<HttpResponse> {
-    const { rpc, httpCounters, trustedProxyNetworks, requireTls } = this.options
+    const { rpc, httpCounters, trustedProxyNetworks, tlsMode } = this.owner
     const { head, source } = request
     const isRpc = rpc.handlesPath(head.path)
     // RPCs over loopback need no TLS, because they do not cross a network.
-    if (requireTls && !source.usesTls && !(isRpc && isLoopback(source))) {
+    if (tlsMode === 'required' && !source.usesTls && !(isRpc && isLoopback(source))) {
       httpCounters.refusedPlain++
       return { ...pageResponse(redirectToTls(head)), closeConnection: true }
     }
@@ -98,7 +82,7 @@ export class Router {
     // An info_hash on a path other than /announce or /scrape means that the announce URL is wrong. Respond
     // with a bencoded failure reason, which clients display.
     if (method === 'GET' && /(^|&)info(_|%5f)hash=/i.test(query)) {
-      const { tracker } = this.options
+      const { tracker } = this.owner
       tracker.setWrongPathResponse()
       return bencodedHttpResponse(tracker.lastResponseStatus, tracker.lastResponseBody)
     }
@@ -109,7 +93,7 @@ export class Router {
     { head, body, source, signal }: HttpRequest,
     client: ClientAddress | null,
   ): Promise<HttpResponse> {
-    const { rpc, httpCounters, onError } = this.options
+    const { rpc, httpCounters, onError } = this.owner
     const { httpVersion, method, path, headerFields } = head
     const usesTls =
       source.usesTls ||
@@ -132,7 +116,7 @@ export class Router {
     client: ClientAddress | null,
     signal: AbortSignal,
   ): Promise<HttpResponse> {
-    const { tracker } = this.options
+    const { tracker } = this.owner
     return new Promise((resolve) => {
       const responder: ResponseRecipient = {
         codec: null,
@@ -147,7 +131,7 @@ export class Router {
   }
 
   private async routeToPage({ head, source }: HttpRequest): Promise<HttpResponse> {
-    const { httpCounters, workBudget, pageDataSources, onError } = this.options
+    const { httpCounters, workBudget, pageDataSources, onError } = this.owner
     httpCounters.pages++
     workBudget.chargeWorkUnits(source.quota, PAGE_RENDER_WORK_UNITS)
     const page = await renderPage(head, source.usesTls, pageDataSources).catch((error: unknown) => {
@@ -159,7 +143,7 @@ export class Router {
 
   private pageResponse(page: Page, { usesTls }: ConnectionSource): HttpResponse {
     return pageResponse(
-      usesTls && this.options.hsts ? { ...page, extraHeaders: { ...page.extraHeaders, ...HSTS } } : page,
+      usesTls && this.owner.hsts ? { ...page, extraHeaders: { ...page.extraHeaders, ...HSTS } } : page,
     )
   }
 }

@@ -154,13 +154,14 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly httpCounters = createHttpCounters()
   private readonly options: HttpOptions
   private readonly servingState: SharedReplicaState
-  readonly router: Router
+  readonly router: Router = new Router(this)
+  readonly pageDataSources: ConnectionOwner['pageDataSources']
   private readonly listeners: Listeners
   private readonly addressQuotas: AddressQuotas
   private readonly tlsHandshakeQueue = new TlsHandshakeQueue()
   private readonly connections = new Set<TrackedConnection>()
   private readonly tlsAcceptor: TlsAcceptor | null
-  private readonly rpc: RpcHandler
+  readonly rpc: RpcHandler
   /** Connections that used up their work budget and resume in the next event loop iteration, oldest first. */
   private deferredTasks: Schedulable[] = []
   private bufferedBytes = 0
@@ -191,9 +192,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       servingState: this.servingState,
       httpCounters: this.httpCounters,
       stallDetector: this.stallDetector,
-      randomSeed: (Math.random() * 2 ** 31) | 1,
+      seed: (Math.random() * 2 ** 31) | 1,
     })
-    const { tracker, httpCounters, trustedProxyNetworks, workBudget } = this
+    const { tracker, httpCounters } = this
     this.rpc = options.rpc({
       tracker,
       store,
@@ -201,23 +202,18 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       requestTimeoutMs: options.requestTimeoutMs,
       scheduleIterationEnd: () => this.scheduleIterationEnd(),
     })
-    const pageDataSources = {
+    this.pageDataSources = {
       ...options,
       httpPort: () => this.port,
       stats: singleFlight(async () => options.stats()),
       metricsText: singleFlight(options.metricsText),
     }
-    this.router = new Router({
-      tracker,
-      rpc: this.rpc,
-      pageDataSources,
-      httpCounters,
-      trustedProxyNetworks,
-      workBudget,
-      requireTls: this.tlsMode === 'required',
-      hsts: options.tls?.hsts === true,
-      onError: options.onError ?? (() => {}),
-    })
+  }
+
+  readonly onError = (error: unknown): void => this.options.onError?.(error)
+
+  get hsts(): boolean {
+    return this.options.tls?.hsts === true
   }
 
   get port(): number {

@@ -38,7 +38,7 @@ const DEFAULT_WORKER_LIMITS: WorkerLimits = {
   receiveBufferBytes: SOCKET_BUFFER_BYTES,
   sendBufferBytes: SOCKET_BUFFER_BYTES,
   schedulerSliceNanoseconds: 10_000_000,
-  floodChangesPerSecond: 0,
+  floodThreshold: 0,
 }
 
 export type UdpOptions = {

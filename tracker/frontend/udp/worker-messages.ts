@@ -25,7 +25,7 @@ export type WorkerLimits = {
   /**
    * Swarm-changing announces per second above which the busiest senders are rate-limited. 0 disables that.
    */
-  readonly floodChangesPerSecond: number
+  readonly floodThreshold: number
 }
 
 /** The configuration that start.ts passes to a worker. */

@@ -62,7 +62,7 @@ function createWorkerLoop(
   }
   const admission = createChangeAdmission({
     store,
-    changesPerSecond: limits.floodChangesPerSecond,
+    floodThreshold: limits.floodThreshold,
     maxPendingChanges: changeRing.slotCount,
     seed: config.seed | 1,
   })

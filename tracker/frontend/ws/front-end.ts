@@ -92,8 +92,8 @@ class FrontEnd implements WebFrontEnd {
       servingState: this.servingState,
       store: new Store(options.store),
       sendToReplica: (to, body) => replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage),
-      floodChangesPerSecond: (options.floodThreshold ?? 0) * WS_SHARE_OF_FLOOD_THRESHOLD,
-      randomSeed: (Math.random() * 2 ** 31) | 1,
+      floodThreshold: (options.floodThreshold ?? 0) * WS_SHARE_OF_FLOOD_THRESHOLD,
+      seed: (Math.random() * 2 ** 31) | 1,
     })
     this.sockets = new WebSockets({
       counts,

@@ -60,10 +60,10 @@ class Fixture {
       registry,
       requestTimeoutMs: 3000,
       maxAwaitingLeader,
-      randomSeed: 5,
+      seed: 5,
       localMember: { id: MEMBER_ID, incarnation: 1 },
       sendToReplica: (to, body) => this.relayedMessages.push({ to, body }),
-      floodChangesPerSecond: 100,
+      floodThreshold: 100,
     })
   }
 

@@ -83,11 +83,11 @@ export type WebTrackerOptions = {
   readonly requestTimeoutMs: number
   /** Maximum number of messages that wait for a leader. */
   readonly maxAwaitingLeader: number
-  readonly randomSeed: number
+  readonly seed: number
   /**
    * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
    */
-  readonly floodChangesPerSecond?: number
+  readonly floodThreshold?: number
   /** Takes the requests for other shards. If absent, this shard must own every torrent. */
   readonly shardProxy?: ShardProxy | undefined
 }
@@ -133,15 +133,15 @@ export class WebTracker {
 
   constructor(options: WebTrackerOptions) {
     this.options = options
-    this.announcer = new WebAnnouncer(options.store, options.randomSeed, options.localMember)
+    this.announcer = new WebAnnouncer(options.store, options.seed, options.localMember)
     this.passkeys = new WebPasskeys(options.store)
     this.pendingChanges = new PendingChanges<PendingPeerChange>(options.changeRingBuffers)
     this.peerRefreshRing = new WordRing(options.changeRingBuffers.peerRefreshRingBuffer)
     this.admission = createChangeAdmission({
       store: options.store,
-      changesPerSecond: options.floodChangesPerSecond ?? 0,
+      floodThreshold: options.floodThreshold ?? 0,
       maxPendingChanges: this.pendingChanges.changeRing.slotCount,
-      seed: options.randomSeed,
+      seed: options.seed,
     })
   }
 

@@ -53,7 +53,7 @@ export type LeaderBatcherOptions<T> = {
   readonly term: () => number
 }
 
-export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
+export class LeaderBatcher<T> implements EntrySource {
   private readonly options: LeaderBatcherOptions<T>
   private expectedBatches = new ExpectedBatches(0, () => ({ incarnation: 0, number: 0 }))
   private clusterClock = new ClusterClock(0, 0)

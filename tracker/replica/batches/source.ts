@@ -1,7 +1,5 @@
 // The interface between the Raft loop and the code that produces entries. Entries are opaque to the loop.
 
-import type { ConfState, Entry } from '@skep/raft'
-
 /** Supplies entries while this replica is the leader. */
 export interface EntrySource {
   /**
@@ -19,6 +17,4 @@ export interface EntrySource {
   /** Called each time this replica has become leader and applied the entries of earlier terms. */
   onBecameLeader(nowMs: number): void
   onLostLeadership(): void
-  /** Called when the configuration changes. `entry` is the applied change, or null for a snapshot. */
-  onConfigurationChange?(confState: ConfState, entry: Entry | null): void
 }

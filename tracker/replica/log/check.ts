@@ -11,11 +11,8 @@ import {
   decodeEntryRecord,
   decodeLogMetadata,
   decodeSyncCheckpoint,
-  entryKeyRange,
-  identityKey,
-  memberStartsKey,
-  metadataRecordKey,
-  snapshotKey,
+  ENTRY_KEY_RANGE,
+  RECORD_KEYS,
 } from './record.ts'
 import { snapshotFileName } from './snapshot.ts'
 
@@ -48,7 +45,6 @@ const EMPTY_META: LogMetadata = {
 export const verifyAndLoadLog = async (
   disk: LogDisk,
   store: KeyValueStore,
-  group: number,
   isNew: boolean,
 ): Promise<CheckedLog> => {
   const damaged = (what: string, location = ''): LogDamaged =>
@@ -57,9 +53,9 @@ export const verifyAndLoadLog = async (
   const syncCheckpoint = markBytes === null ? null : decodeSyncCheckpoint(markBytes)
   if (markBytes !== null && syncCheckpoint === null && markBytes.some((b) => b !== 0))
     throw damaged('both slots of the sync checkpoint file are unreadable', 'checkpoint file')
-  const metaBytes = readStoredValue(store, metadataRecordKey(group), damaged)
+  const metaBytes = readStoredValue(store, RECORD_KEYS.meta, damaged)
   if (metaBytes === undefined) {
-    const left = await checkEntries(store, group, EMPTY_META, damaged, true)
+    const left = await checkEntries(store, EMPTY_META, damaged, true)
     if (syncCheckpoint !== null || left.length > 0)
       throw damaged('the metadata record is missing from the key-value store')
     return {
@@ -82,17 +78,17 @@ export const verifyAndLoadLog = async (
       `the log ends at entry ${meta.lastEntryPosition.index}, but the commit index is ${meta.hardState.commit}`,
       'metadata record',
     )
-  const entrySizesBytes = await checkEntries(store, group, meta, damaged, false)
-  const snapshot = await checkSnapshot(disk, store, group, meta, damaged)
+  const entrySizesBytes = await checkEntries(store, meta, damaged, false)
+  const snapshot = await checkSnapshot(disk, store, meta, damaged)
   if (meta.positionBeforeFirstEntry.index > (snapshot?.index ?? 0))
     throw damaged(
       `entries up to ${meta.positionBeforeFirstEntry.index} were compacted, but no snapshot covers them`,
     )
-  const sealed = readStoredValue(store, identityKey(group), damaged)
+  const sealed = readStoredValue(store, RECORD_KEYS.identity, damaged)
   if ((sealed === undefined ? 0 : crc32(sealed)) !== meta.identityCrc)
     throw damaged('the identity record of this replica is missing or corrupt', 'identity record')
   const encodedIdentity = sealed === undefined ? null : Uint8Array.from(sealed)
-  const storedIncarnations = readStoredValue(store, memberStartsKey(group), damaged)
+  const storedIncarnations = readStoredValue(store, RECORD_KEYS.incarnations, damaged)
   const encodedMemberStarts = storedIncarnations === undefined ? null : Uint8Array.from(storedIncarnations)
   return { meta, syncCheckpoint, snapshot, encodedIdentity, encodedMemberStarts, entrySizesBytes }
 }
@@ -161,12 +157,11 @@ const checkAgainstSyncCheckpoint = (
  */
 const checkEntries = async (
   store: KeyValueStore,
-  group: number,
   meta: LogMetadata,
   damaged: DamageErrorFactory,
   stopAtFirst: boolean,
 ): Promise<number[]> => {
-  const [from, to] = entryKeyRange(group)
+  const [from, to] = ENTRY_KEY_RANGE
   const sizes: number[] = []
   let at = meta.positionBeforeFirstEntry
   const pairs = store.range(from, to)[Symbol.asyncIterator]()
@@ -214,11 +209,10 @@ const checkEntries = async (
 const checkSnapshot = async (
   disk: LogDisk,
   store: KeyValueStore,
-  group: number,
   meta: LogMetadata,
   damaged: DamageErrorFactory,
 ): Promise<SnapshotRecord | null> => {
-  const sealed = readStoredValue(store, snapshotKey(group), damaged)
+  const sealed = readStoredValue(store, RECORD_KEYS.snapshot, damaged)
   if (sealed === undefined) {
     if (meta.snapshotIndex !== 0) throw damaged('the snapshot record is missing', 'snapshot record')
     return null

@@ -11,32 +11,29 @@ const ENTRY_KEY_PREFIX_BYTE = 2
  */
 export const ENTRY_HEADER_BYTES = 32
 
-/** Returns the key of an entry. Fields in bytes: kind 1, group 4, index 8. */
-export const entryKey = (group: number, index: number): Uint8Array => {
+/** Returns the key of an entry. Fields in bytes: kind 1, zeros 4, index 8. */
+export const entryKey = (index: number): Uint8Array => {
   const key = Buffer.allocUnsafe(13)
   key[0] = ENTRY_KEY_PREFIX_BYTE
-  key.writeUInt32BE(group, 1)
+  key.writeUInt32BE(0, 1)
   key.writeUInt32BE(Math.floor(index / 2 ** 32), 5)
   key.writeUInt32BE(index >>> 0, 9)
   return key
 }
 
-const recordKey = (kind: number, group: number): Uint8Array => {
-  const key = Buffer.alloc(5)
-  key[0] = kind
-  key.writeUInt32BE(group, 1)
-  return key
+const recordKey = (kind: number): Uint8Array => Buffer.from([kind, 0, 0, 0, 0])
+export const RECORD_KEYS = {
+  meta: recordKey(1),
+  snapshot: recordKey(3),
+  identity: recordKey(4),
+  /** The record of the other members' latest starts. */
+  incarnations: recordKey(5),
 }
-export const metadataRecordKey = (group: number): Uint8Array => recordKey(1, group)
-export const snapshotKey = (group: number): Uint8Array => recordKey(3, group)
-export const identityKey = (group: number): Uint8Array => recordKey(4, group)
-/** Returns the key of the record of the other members' latest starts. */
-export const memberStartsKey = (group: number): Uint8Array => recordKey(5, group)
-/** Returns the key range that contains all entries of a group. */
-export const entryKeyRange = (group: number): [Uint8Array, Uint8Array] => [
-  entryKey(group, 0),
-  Buffer.concat([entryKey(group, 0).subarray(0, 5), Buffer.alloc(9, 0xff)]),
-]
+/** The key range that contains all entries. */
+export const ENTRY_KEY_RANGE = [
+  entryKey(0),
+  Buffer.concat([recordKey(ENTRY_KEY_PREFIX_BYTE), Buffer.alloc(9, 0xff)]),
+] as const
 
 const writeUint64 = (b: Buffer, at: number, n: number): void => {
   b.writeUInt32LE(n >>> 0, at)

@@ -27,15 +27,9 @@ import {
   encodeLogMetadata,
   encodeSyncCheckpoint,
   entryKey,
-  identityKey,
-  memberStartsKey,
-  metadataRecordKey,
-  snapshotKey,
+  RECORD_KEYS,
 } from './record.ts'
 import { createSnapshotWriter, readSnapshotFileChunks, snapshotFileName } from './snapshot.ts'
-
-/** ID of the Raft group, which is part of every key. */
-const GROUP = 0
 
 /** Maximum number of keys deleted per batch during compaction. */
 const MAX_DELETES_PER_COMPACTION_WRITE = 4096
@@ -57,7 +51,7 @@ export const openLog = async (disk: LogDisk): Promise<LogStore> => {
   let store: KeyValueStore | undefined
   try {
     store = await disk.openStore()
-    const found = await verifyAndLoadLog(disk, store, GROUP, isNew)
+    const found = await verifyAndLoadLog(disk, store, isNew)
     return await new Log(disk, store, found).start(found.syncCheckpoint?.checkpointSequenceNumber ?? 0)
   } catch (error) {
     await store?.close().catch(() => {})
@@ -68,7 +62,6 @@ export const openLog = async (disk: LogDisk): Promise<LogStore> => {
 
 class Log implements LogStore {
   private readonly disk: LogDisk
-  private readonly recordKeys: Record<'meta' | 'snapshot' | 'identity' | 'incarnations', Uint8Array>
   private store: KeyValueStore
   private meta: LogMetadata
   /** Position of the log's last entry once all queued writes are done. */
@@ -95,12 +88,6 @@ class Log implements LogStore {
   constructor(disk: LogDisk, store: KeyValueStore, found: Awaited<ReturnType<typeof verifyAndLoadLog>>) {
     this.disk = disk
     this.store = store
-    this.recordKeys = {
-      meta: metadataRecordKey(GROUP),
-      snapshot: snapshotKey(GROUP),
-      identity: identityKey(GROUP),
-      incarnations: memberStartsKey(GROUP),
-    }
     this.meta = found.meta
     this.queuedLastPosition = found.meta.lastEntryPosition
     this.entrySizesBytes = found.entrySizesBytes
@@ -161,7 +148,7 @@ class Log implements LogStore {
     }
     const written = this.encodeEntries(entries, tail)
     const puts = written.puts
-    if (snapshot) puts.push({ key: this.recordKeys.snapshot, value: encodeSnapshotRecord(snapshot) })
+    if (snapshot) puts.push({ key: RECORD_KEYS.snapshot, value: encodeSnapshotRecord(snapshot) })
     this.queuedLastPosition = written.last
     const onWritten = (): void => {
       this.totalEntryBytes -= sum(
@@ -233,9 +220,7 @@ class Log implements LogStore {
     }
     // Reclaim the deleted entries' disk space in the background. Ignore errors, because the next compaction
     // tries again.
-    this.pendingSpaceReclaim = this.store
-      .reclaimDeletedSpace(entryKey(GROUP, 0), entryKey(GROUP, end))
-      .catch(() => {})
+    this.pendingSpaceReclaim = this.store.reclaimDeletedSpace(entryKey(0), entryKey(end)).catch(() => {})
   }
 
   async incrementStartCount(): Promise<number> {
@@ -247,7 +232,7 @@ class Log implements LogStore {
     const value = Uint8Array.from(identity)
     const identityCrc = crc32(value)
     return this.enqueueWrite(
-      [{ key: this.recordKeys.identity, value }],
+      [{ key: RECORD_KEYS.identity, value }],
       [],
       true,
       (m) => ({ ...m, identityCrc }),
@@ -262,7 +247,7 @@ class Log implements LogStore {
     const onWritten = (): void => {
       this.encodedMemberStarts = value
     }
-    return this.enqueueWrite([{ key: this.recordKeys.incarnations, value }], [], sync, (m) => m, onWritten)
+    return this.enqueueWrite([{ key: RECORD_KEYS.incarnations, value }], [], sync, (m) => m, onWritten)
   }
 
   createSnapshot: LogStore['createSnapshot'] = (at, adopt) =>
@@ -276,7 +261,7 @@ class Log implements LogStore {
         return
       }
       this.newestSnapshotIndex = record.index
-      const puts = [{ key: this.recordKeys.snapshot, value: encodeSnapshotRecord(record) }]
+      const puts = [{ key: RECORD_KEYS.snapshot, value: encodeSnapshotRecord(record) }]
       const old = this.snapshot
       const change = (m: LogMetadata): LogMetadata => ({ ...m, snapshotIndex: record.index })
       await this.enqueueWrite(puts, [], true, change, () => {
@@ -296,7 +281,7 @@ class Log implements LogStore {
     await this.store.close().catch(() => {})
     try {
       this.store = await this.disk.openStore()
-      const found = await verifyAndLoadLog(this.disk, this.store, GROUP, false)
+      const found = await verifyAndLoadLog(this.disk, this.store, false)
       // The failed batch may or may not have been written. Any other batch number is corruption.
       if (
         found.meta.writeBatchNumber < this.meta.writeBatchNumber ||
@@ -341,7 +326,7 @@ class Log implements LogStore {
   }
 
   private readEntryRecord(index: number): Uint8Array {
-    const bytes = this.store.get(entryKey(GROUP, index))
+    const bytes = this.store.get(entryKey(index))
     if (bytes === undefined) throw new LogDamaged(this.disk.location, `entry ${index} is missing`)
     return bytes
   }
@@ -356,7 +341,7 @@ class Log implements LogStore {
 
   private entryKeysInIndexRange(from: number, to: number): Uint8Array[] {
     const keys: Uint8Array[] = []
-    for (let i = from; i <= to; i++) keys.push(entryKey(GROUP, i))
+    for (let i = from; i <= to; i++) keys.push(entryKey(i))
     return keys
   }
 
@@ -379,7 +364,7 @@ class Log implements LogStore {
       const crc = encodeEntryRecord(this.entryEncodingBuffer, at, e, last.crc)
       const end = at + ENTRY_HEADER_BYTES + e.data.byteLength
       puts.push({
-        key: entryKey(GROUP, e.index),
+        key: entryKey(e.index),
         value: this.entryEncodingBuffer.subarray(at, end),
       })
       entrySizesBytes.push(end - at)
@@ -431,7 +416,7 @@ class Log implements LogStore {
       writeBatchNumber: m.writeBatchNumber + 1,
       lastSyncedWriteBatch: job.mustSync ? m.writeBatchNumber : m.lastSyncedWriteBatch,
     }
-    const puts = [...job.puts, { key: this.recordKeys.meta, value: encodeLogMetadata(next) }]
+    const puts = [...job.puts, { key: RECORD_KEYS.meta, value: encodeLogMetadata(next) }]
     await this.store.write(puts, job.deletes, job.mustSync)
     this.meta = next
     job.onWritten()

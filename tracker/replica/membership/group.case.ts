@@ -68,11 +68,10 @@ export class TestNode {
     const id = identity.memberId
     const now = (): number => group.nowMs
     this.snapshotTransfers = new SnapshotTransfers({
-      raftGroupId: 0,
       log,
       now,
       transport: {
-        openStream: (_g, to, head, totalBytes) => group.openSnapshotStream(id, to, head, totalBytes),
+        openStream: (to, head, totalBytes) => group.openSnapshotStream(id, to, head, totalBytes),
       },
       yieldToEventLoop: () => Promise.resolve(),
       partBytes: 64,
@@ -93,16 +92,15 @@ export class TestNode {
       onProposed: (ok: boolean) => numbers.onProposed(ok),
       onBecameLeader: () => {},
       onLostLeadership: () => this.snapshotTransfers.cancelTransfersExceptTo(null),
-      onConfigurationChange: (...args: Parameters<MembersMachine['onConfigurationChange']>) => {
-        this.membersMachine.onConfigurationChange(...args)
-        this.snapshotTransfers.cancelTransfersExceptTo(new Set(memberIdsOf(args[0])))
-      },
     }
     this.replica = new Replica(
       {
         core: group.core,
-        group: 0,
-        id,
+        memberId: id,
+        onConfigurationChange: (...args: Parameters<MembersMachine['onConfigurationChange']>) => {
+          this.membersMachine.onConfigurationChange(...args)
+          this.snapshotTransfers.cancelTransfersExceptTo(new Set(memberIdsOf(args[0])))
+        },
         log,
         machine: this.membersMachine,
         entrySource,
@@ -111,7 +109,7 @@ export class TestNode {
         electionTicks: 10,
         heartbeatTicks: 1,
         snapshotLogBytes: group.snapshotLogBytes,
-        transport: { send: (_g, to, message) => this.send(to, message) },
+        transport: { send: (to, message) => this.send(to, message) },
       },
       group.nowMs,
     )
@@ -287,7 +285,7 @@ export class TestCluster {
     const isConnected = (): boolean =>
       node?.isUp === true && this.nodesById.get(to) === node && this.nodesById.get(from)?.isUp === true
     const sink = isConnected()
-      ? node!.snapshotTransfers.acceptSnapshotStream({ group: 0, from, streamMetadata, totalBytes })
+      ? node!.snapshotTransfers.acceptSnapshotStream({ from, streamMetadata, totalBytes })
       : null
     const usable = sink !== null && !('message' in sink) ? sink : null
     const firstNeededChunk =

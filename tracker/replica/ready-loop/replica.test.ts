@@ -162,7 +162,7 @@ test('a panic in the Raft core is thrown before that iteration writes or sends a
     },
   })
   const sent: number[] = []
-  const transport = { send: (_group: number, to: number) => void sent.push(to) }
+  const transport = { send: (to: number) => void sent.push(to) }
   const w = await startReplica(await openLog(disk), { core: breaking, transport })
   await runReplicaUntilIdle(w)
   const before = disk.writeCount

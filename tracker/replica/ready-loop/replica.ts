@@ -39,12 +39,13 @@ export const ITERATION_AWAITS_WRITE = 2
 
 export type ReplicaOptions = {
   readonly core: Core
-  readonly group: number
-  readonly id: number
+  readonly memberId: number
   readonly log: LogStore
   readonly machine: StateMachine
   readonly entrySource: EntrySource
   readonly transport: Transport
+  /** Called when the configuration changes. `entry` is the applied change, or null for a snapshot. */
+  readonly onConfigurationChange?: (confState: ConfState, entry: Entry | null) => void
   /** Duration of a Raft tick, the unit of `electionTicks` and `heartbeatTicks`. */
   readonly tickMs: number
   readonly electionTicks: number
@@ -102,7 +103,7 @@ export class Replica {
     this.appliedIndex = snapshot?.index ?? 0
     this.appliedTerm = snapshot?.term ?? 0
     this.raftNodeHandle = core.create({
-      id: options.id,
+      id: options.memberId,
       electionTicks: options.electionTicks,
       heartbeatTicks: options.heartbeatTicks,
       ...RAFT_CORE_LIMITS,
@@ -124,7 +125,7 @@ export class Replica {
   /** True if this replica is the only voter. */
   get isSoleVoter(): boolean {
     const { voters, votersOutgoing } = this.confState
-    return voters.length === 1 && voters[0] === this.options.id && votersOutgoing.length === 0
+    return voters.length === 1 && voters[0] === this.options.memberId && votersOutgoing.length === 0
   }
 
   campaign(): void {
@@ -201,7 +202,7 @@ export class Replica {
     const ready = this.options.core.ready(this.raftNodeHandle)
     if (ready === null) return ITERATION_IDLE
     this.processedReadyCount++
-    for (const m of ready.messages) if (m.early) this.options.transport.send(this.options.group, m.to, m.data)
+    for (const m of ready.messages) if (m.early) this.options.transport.send(m.to, m.data)
     if (ready.hardState !== null) this.hardState = ready.hardState
     this.proposals.assignLogIndexes(ready.entries)
     const writes = this.startPersistingIfNeeded(ready)
@@ -276,7 +277,7 @@ export class Replica {
     this.appliedTerm = record.term
     this.confState = record.confState
     this.proposals.resolveAsUnknownUpTo(record.index)
-    this.options.entrySource.onConfigurationChange?.(record.confState, null)
+    this.options.onConfigurationChange?.(record.confState, null)
     this.options.machine.onEntriesApplied(record.index)
   }
 
@@ -289,7 +290,7 @@ export class Replica {
     for (const e of entries) {
       if (e.type !== ENTRY_NORMAL) {
         this.confState = this.options.core.applyConfChange(this.raftNodeHandle, e)
-        this.options.entrySource.onConfigurationChange?.(this.confState, e)
+        this.options.onConfigurationChange?.(this.confState, e)
       } else if (e.data.byteLength > 0) this.options.machine.apply(e.index, e.term, e.data)
       this.appliedIndex = e.index
       this.appliedTerm = e.term
@@ -299,7 +300,7 @@ export class Replica {
   }
 
   private sendMessagesAwaitingWrite(): void {
-    for (const m of this.messagesAwaitingWrite) this.options.transport.send(this.options.group, m.to, m.data)
+    for (const m of this.messagesAwaitingWrite) this.options.transport.send(m.to, m.data)
     this.messagesAwaitingWrite.length = 0
   }
 

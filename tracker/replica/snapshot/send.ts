@@ -24,7 +24,6 @@ import {
 const LOG_RETENTION_AFTER_SEND_MS = 30_000
 
 export type TransferSenderOptions = {
-  readonly raftGroupId: number
   readonly log: LogStore
   readonly transport: Pick<ClusterTransport, 'openStream'>
   readonly now: () => number
@@ -114,14 +113,14 @@ export class TransferSender {
   }
 
   private async attemptTransfer(s: OutgoingSnapshot): Promise<void> {
-    const { log, transport, raftGroupId } = this.options
+    const { log, transport } = this.options
     if (log.snapshot === null || !isSameSnapshot(log.snapshot, s.record)) {
       if (this.sendSchedule.dropOutdatedTransfer(s)) this.reportTransferFailed(s.to)
       return
     }
     let out: OutgoingStream | null = null
     try {
-      out = transport.openStream(raftGroupId, s.to, encodeStreamHeader(s.record, s.message), s.record.bytes)
+      out = transport.openStream(s.to, encodeStreamHeader(s.record, s.message), s.record.bytes)
       if (!(await this.streamParts(s, out))) {
         out.abort()
         return

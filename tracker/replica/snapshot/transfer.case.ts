@@ -92,9 +92,8 @@ export type TransferFixture = {
 export const newTransferFixture = (senderLog: LogStore, receiverLog: LogStore): TransferFixture => {
   const w: TransferFixture = {
     sender: new TransferSender({
-      raftGroupId: 0,
       log: senderLog,
-      transport: { openStream: (_group, _to, head, total) => openFaultyStream(w, head, total) },
+      transport: { openStream: (_to, head, total) => openFaultyStream(w, head, total) },
       now: () => w.nowMs,
       yieldToEventLoop: () => new Promise((resolve) => setImmediate(resolve)),
       reportResultToRaft: (_to, ok) => void w.resultsReportedToRaft.push(ok),
@@ -146,7 +145,6 @@ const openFaultyStream = (w: TransferFixture, head: Uint8Array, totalBytes: numb
   }
   const nextFault = (): PartFault => w.pendingFaults.shift() ?? 'ok'
   const sink = w.receiver.acceptSnapshotStream({
-    group: 0,
     from: 1,
     streamMetadata: Uint8Array.from(head),
     totalBytes,

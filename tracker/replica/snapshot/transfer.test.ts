@@ -222,7 +222,7 @@ test('a snapshot from the leader of an older term is rejected, and a newer leade
   assert.deepEqual([w.resultsReportedToRaft, w.deliveredPartCount], [[false], 0])
   w.term = 3
   const record = w.senderLog.snapshot!
-  const begin = { group: 0, from: 1, totalBytes: 0 }
+  const begin = { from: 1, totalBytes: 0 }
   const old = w.receiver.acceptSnapshotStream({ ...begin, streamMetadata: encodeStreamHeaderFor(record, 3) })
   assert.ok(!('message' in old))
   const parts: Uint8Array[] = []
@@ -284,7 +284,7 @@ test('a corrupt snapshot part is rejected, and the received parts are kept if th
   const parts: Uint8Array[] = []
   for await (const part of packChunksIntoParts(w.senderLog.readSnapshot(record), SMALL_PART_BYTES))
     parts.push(Uint8Array.from(part))
-  const begin = { group: 0, from: 1, totalBytes: 0, streamMetadata: encodeStreamHeaderFor(record, 1) }
+  const begin = { from: 1, totalBytes: 0, streamMetadata: encodeStreamHeaderFor(record, 1) }
   const one = w.receiver.acceptSnapshotStream(begin)
   assert.ok(!('message' in one))
   await one.write(parts[0]!)

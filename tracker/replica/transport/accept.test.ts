@@ -68,7 +68,7 @@ test('during a key rotation, members connect if they share at least one key', as
   ] as const
   for (const [i, j] of meet)
     await withMembers([{ networkKeys: rings[i]! }, { networkKeys: rings[j]! }], async (a, b) => {
-      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+      a!.transport.send(2, raftMessageOf(MSG_APP, 1))
       await b!.waitUntil(() => b!.receivedFrames.length === 1)
     })
 })
@@ -97,7 +97,7 @@ test('removing a key closes its connections, which reconnect with the remaining 
     its.replace([NETWORK_KEY])
     mine.replace([NETWORK_KEY])
     await a!.waitUntil(() => a!.peerStatusOf(2)!.connectCount >= before + 3)
-    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+    a!.transport.send(2, raftMessageOf(MSG_APP, 1))
     await b!.waitUntil(() => b!.receivedFrames.length === 1)
   })
 })
@@ -251,7 +251,7 @@ test('a frame before the hello, a wrong sender or an oversized hello closes the 
       const long = await openRawConnection(port)
       long.send(HELLO_FRAME, 1, 2, new Uint8Array(70_000))
       assert.equal(await long.nextFrameKind(), 'closed')
-      assert.deepEqual(b!.receivedFrames, ['1: raft 0 3/2'])
+      assert.deepEqual(b!.receivedFrames, ['1: raft 3/2'])
     },
     true,
   ))
@@ -279,7 +279,7 @@ test("a member's newest connection closes older ones, whose frames are ignored",
       assert.equal(await old.nextFrameKind(), 'closed')
       restarted.send(RAFT_MESSAGE_FRAME, 1, 2, raftMessageOf(MSG_APP, 2))
       await b!.waitUntil(() => b!.receivedFrames.length === 1)
-      assert.deepEqual(b!.receivedFrames, ['1: raft 0 3/2'])
+      assert.deepEqual(b!.receivedFrames, ['1: raft 3/2'])
       assert.deepEqual(b!.callbackEvents, ['started 1 5', 'started 1 6'])
     },
     true,

@@ -10,7 +10,7 @@ import type { LocalIdentity, TransportCallbacks } from './frames/types.ts'
 export type FrameSink = Pick<FramedConnection, 'queueFrame' | 'flush'>
 
 const EMPTY_BYTES: Uint8Array = new Uint8Array(0)
-/** The empty Raft state in the header of frames that do not belong to a Raft group. */
+/** The empty Raft state in the header of frames for connection control and streams. */
 const EMPTY_RAFT_HEADER_FIELDS = newRaftHeaderFields()
 
 export class FrameWriter {
@@ -24,7 +24,6 @@ export class FrameWriter {
     clusterIdLowWord: 0,
     from: 0,
     to: 0,
-    group: 0,
     senderTimestampUs: 0,
   }
   private readonly reusedRaftHeaderFields = newRaftHeaderFields()
@@ -59,17 +58,16 @@ export class FrameWriter {
     this.reusedHeaderFields.maxClusterVersion = self.maxClusterVersion
   }
 
-  /** Writes a frame with the group's current Raft state. Returns false if the queue is full. */
+  /** Writes a frame with this member's current Raft state. Returns false if the queue is full. */
   writeWithRaftState(
     connection: FrameSink,
     kind: number,
-    group: number,
     to: number,
     body = EMPTY_BYTES,
     prefix = EMPTY_BYTES,
   ): boolean {
-    this.transportCallbacks.fillRaftHeaderFields(group, to, this.reusedRaftHeaderFields)
-    return this.queueFrame(connection, kind, group, to, this.reusedRaftHeaderFields, body, prefix)
+    this.transportCallbacks.fillRaftHeaderFields(to, this.reusedRaftHeaderFields)
+    return this.queueFrame(connection, kind, to, this.reusedRaftHeaderFields, body, prefix)
   }
 
   /** Writes a frame without Raft state, for connection control or streams. */
@@ -79,15 +77,14 @@ export class FrameWriter {
     to: number,
     body = EMPTY_BYTES,
     prefix = EMPTY_BYTES,
-    group = 0,
   ): boolean {
-    return this.queueFrame(connection, kind, group, to, EMPTY_RAFT_HEADER_FIELDS, body, prefix)
+    return this.queueFrame(connection, kind, to, EMPTY_RAFT_HEADER_FIELDS, body, prefix)
   }
 
   /** Writes a frame that echoes the recipient's timestamp. */
   writeWithEchoedTimestamp(connection: FrameSink, kind: number, to: number, sentUs: number): boolean {
     this.pongRaftHeaderFields.echoedTimestampUs = sentUs
-    return this.queueFrame(connection, kind, 0, to, this.pongRaftHeaderFields, EMPTY_BYTES, EMPTY_BYTES)
+    return this.queueFrame(connection, kind, to, this.pongRaftHeaderFields, EMPTY_BYTES, EMPTY_BYTES)
   }
 
   /** Flushes all frames written since the last flush, with one write per connection. */
@@ -99,7 +96,6 @@ export class FrameWriter {
   private queueFrame(
     connection: FrameSink,
     kind: number,
-    group: number,
     to: number,
     stamp: typeof EMPTY_RAFT_HEADER_FIELDS,
     body: Uint8Array,
@@ -107,7 +103,6 @@ export class FrameWriter {
   ): boolean {
     const { reusedHeaderFields } = this
     reusedHeaderFields.kind = kind
-    reusedHeaderFields.group = group
     reusedHeaderFields.to = to
     reusedHeaderFields.senderTimestampUs = this.wireClock.toWireTimestampUs(this.now())
     if (!connection.queueFrame(reusedHeaderFields, stamp, body, prefix)) return false

@@ -13,7 +13,6 @@ const SAMPLE_HEADER_FIELDS = {
   clusterIdLowWord: 0,
   from: 1,
   to: 2,
-  group: 0,
   senderTimestampUs: 0,
 }
 const pushFrame = (box: Outbox, bytes: number, fill = 1): boolean =>

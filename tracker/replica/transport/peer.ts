@@ -114,47 +114,39 @@ export class PeerConnections {
     for (const link of this.links) link.stop(reason)
   }
 
-  sendRaftMessage(group: number, message: Uint8Array): void {
+  sendRaftMessage(message: Uint8Array): void {
     const type = raftMessageType(message)
     this.sendDroppableFrame(
       type === MSG_APP || type === MSG_APP_RESP ? APPENDS_CHANNEL : CONTROL_CHANNEL,
       RAFT_MESSAGE_FRAME,
-      group,
       message,
     )
   }
 
   /** Queues a batch. Returns false if it was not accepted. */
-  sendBatch(group: number, incarnation: number, number: number, section: Uint8Array): boolean {
+  sendBatch(incarnation: number, number: number, section: Uint8Array): boolean {
     const connection = this.links[APPENDS_CHANNEL]!.connection
     const prefix = encodeBatchIdAndVerdict(incarnation, number)
     const sent =
       connection !== null &&
       connection.queuedBytes + section.length <= BATCH_SEND_QUEUE_LIMIT_BYTES &&
-      this.options.frameWriter.writeWithRaftState(
-        connection,
-        BATCH_FRAME,
-        group,
-        this.peer.id,
-        section,
-        prefix,
-      )
+      this.options.frameWriter.writeWithRaftState(connection, BATCH_FRAME, this.peer.id, section, prefix)
     if (!sent) this.rejectedBatches++
     return sent
   }
 
-  sendBatchVerdict(group: number, incarnation: number, number: number, verdict: number): void {
+  sendBatchVerdict(incarnation: number, number: number, verdict: number): void {
     const connection = this.links[APPENDS_CHANNEL]!.connection
     const body = encodeBatchIdAndVerdict(incarnation, number, verdict)
     if (
       connection === null ||
-      !this.options.frameWriter.writeWithRaftState(connection, BATCH_VERDICT_FRAME, group, this.peer.id, body)
+      !this.options.frameWriter.writeWithRaftState(connection, BATCH_VERDICT_FRAME, this.peer.id, body)
     )
       this.droppedFrames++
   }
 
-  sendKeepalive(group: number, body?: Uint8Array): void {
-    this.sendDroppableFrame(CONTROL_CHANNEL, KEEPALIVE_FRAME, group, body)
+  sendKeepalive(body?: Uint8Array): void {
+    this.sendDroppableFrame(CONTROL_CHANNEL, KEEPALIVE_FRAME, body)
   }
 
   /**
@@ -229,13 +221,13 @@ export class PeerConnections {
   }
 
   /** Sends a frame that may be dropped. */
-  private sendDroppableFrame(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
+  private sendDroppableFrame(channel: Channel, kind: number, body?: Uint8Array): void {
     const { connection } = this.links[channel]!
     const lost = this.injectedFault?.loss !== undefined && this.options.random() < this.injectedFault.loss
     if (
       lost ||
       connection === null ||
-      !this.options.frameWriter.writeWithRaftState(connection, kind, group, this.peer.id, body)
+      !this.options.frameWriter.writeWithRaftState(connection, kind, this.peer.id, body)
     )
       this.droppedFrames++
   }

@@ -29,14 +29,14 @@ test('a stream arrives complete, and the receiver confirms its end', () =>
     const { sink, chunks } = collectingSink(b!)
     let begun = ''
     b!.streamBeginHandler = (begin) => {
-      begun = `${begin.from} ${begin.group} ${decodeText(begin.streamMetadata)} ${begin.totalBytes}`
+      begun = `${begin.from} ${decodeText(begin.streamMetadata)} ${begin.totalBytes}`
       return sink
     }
-    const out = a!.transport.openStream(3, 2, Buffer.from('entry 17'), 6_000_000)
+    const out = a!.transport.openStream(2, Buffer.from('entry 17'), 6_000_000)
     assert.equal(await out.firstNeededChunk, 0)
     for (let i = 0; i < 60; i++) await out.write(new Uint8Array(100_000).fill(i))
     await out.end()
-    assert.equal(begun, '1 3 entry 17 6000000')
+    assert.equal(begun, '1 entry 17 6000000')
     assert.equal(b!.callbackEvents.at(-1), 'whole')
     assert.deepEqual(
       chunks.map((c) => [c.length, c[0], c[99_999]]),
@@ -58,7 +58,7 @@ test('a slow receiver applies backpressure without delaying heartbeats', () =>
         await held
       },
     })
-    const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1e9)
+    const out = a!.transport.openStream(2, new Uint8Array(0), 1e9)
     let written = 0
     let stuck = false
     const all = (async () => {
@@ -71,9 +71,9 @@ test('a slow receiver applies backpressure without delaying heartbeats', () =>
     await b!.waitUntil(() => chunks.length === 1)
     // Heartbeats flow in both directions while the stream is blocked.
     for (let i = 1; i <= 50; i++) {
-      a!.transport.send(0, 2, raftMessageOf(MSG_HEARTBEAT, i))
+      a!.transport.send(2, raftMessageOf(MSG_HEARTBEAT, i))
       await b!.waitUntil(() => b!.receivedFrames.length === i)
-      b!.transport.send(0, 1, raftMessageOf(MSG_HEARTBEAT, i))
+      b!.transport.send(1, raftMessageOf(MSG_HEARTBEAT, i))
       await a!.waitUntil(() => a!.receivedFrames.length === i)
     }
     stuck = written < 40
@@ -88,7 +88,7 @@ test('a broken stream resumes at the chunk that the receiver requests', () =>
   withMembers([{}, {}], async (a, b) => {
     const first = collectingSink(b!)
     b!.streamBeginHandler = () => first.sink
-    const out = a!.transport.openStream(0, 2, new Uint8Array(0), 3)
+    const out = a!.transport.openStream(2, new Uint8Array(0), 3)
     await out.write(Buffer.from('a'))
     await b!.waitUntil(() => first.chunks.length === 1)
     const now = performance.now()
@@ -99,7 +99,7 @@ test('a broken stream resumes at the chunk that the receiver requests', () =>
     await a!.waitForConnection(2)
     const second = collectingSink(b!, 1)
     b!.streamBeginHandler = () => second.sink
-    const again = a!.transport.openStream(0, 2, new Uint8Array(0), 3)
+    const again = a!.transport.openStream(2, new Uint8Array(0), 3)
     assert.equal(await again.firstNeededChunk, 1)
     await again.write(Buffer.from('b'))
     await again.end()
@@ -112,7 +112,7 @@ test('a receiver can reject a stream at its start, at a chunk or at its end, wit
       e instanceof StreamFailed && e.wasRejectedByReceiver && e.message === message
     b!.streamBeginHandler = () => ({ code: 'malformed', message: 'not now' })
     const at = async (message: string): Promise<void> => {
-      const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
+      const out = a!.transport.openStream(2, new Uint8Array(0), 1)
       await assert.rejects(
         async () => {
           for (let i = 0; i < 3; i++) await out.write(new Uint8Array(10))
@@ -140,21 +140,21 @@ test('a sender can abort a stream, and streams to unknown or disconnected member
   withMembers([{}, {}], async (a, b) => {
     const { sink } = collectingSink(b!)
     b!.streamBeginHandler = () => sink
-    const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
+    const out = a!.transport.openStream(2, new Uint8Array(0), 1)
     await out.write(new Uint8Array(10))
     out.abort()
     await assert.rejects(out.end(), StreamFailed)
     await b!.waitUntil(() => b!.callbackEvents.some((e) => e.includes('the stream was aborted')))
-    assert.throws(() => a!.transport.openStream(0, 9, new Uint8Array(0), 1), StreamFailed)
+    assert.throws(() => a!.transport.openStream(9, new Uint8Array(0), 1), StreamFailed)
     await b!.transport.close()
     await a!.waitUntil(() => a!.callbackEvents.includes('down 2 bulk'))
-    await assert.rejects(a!.transport.openStream(0, 2, new Uint8Array(0), 1).firstNeededChunk, StreamFailed)
+    await assert.rejects(a!.transport.openStream(2, new Uint8Array(0), 1).firstNeededChunk, StreamFailed)
   }))
 
 test('a member can send at most four concurrent streams', () =>
   withMembers([{}, {}], async (a, b) => {
     b!.streamBeginHandler = () => collectingSink(b!).sink
-    const streams = Array.from({ length: 5 }, () => a!.transport.openStream(0, 2, new Uint8Array(0), 1))
+    const streams = Array.from({ length: 5 }, () => a!.transport.openStream(2, new Uint8Array(0), 1))
     const results = await Promise.allSettled(streams.map((s) => s.firstNeededChunk))
     assert.deepEqual(
       results.map((r) => r.status),

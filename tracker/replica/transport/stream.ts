@@ -69,7 +69,7 @@ export class OutgoingStreams {
     this.connection = connection
   }
 
-  open(group: number, head: Uint8Array, totalBytes: number): OutgoingStream {
+  open(head: Uint8Array, totalBytes: number): OutgoingStream {
     if (head.length > MAX_STREAM_METADATA_BYTES)
       throw new RangeError(
         `stream metadata of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_METADATA_BYTES} bytes`,
@@ -85,14 +85,7 @@ export class OutgoingStreams {
     const begin = encodeStreamBegin(stream, totalBytes)
     if (
       connection === null ||
-      !this.frameWriter.writeWithoutRaftState(
-        connection,
-        STREAM_BEGIN_FRAME,
-        this.peerMemberId,
-        head,
-        begin,
-        group,
-      )
+      !this.frameWriter.writeWithoutRaftState(connection, STREAM_BEGIN_FRAME, this.peerMemberId, head, begin)
     )
       this.fail(stream, new StreamFailed('the bulk connection is down'))
     let number = -1
@@ -232,7 +225,7 @@ export class IncomingStreams {
             code: 'too many connections',
             message: `the maximum of ${MAX_STREAMS_PER_MEMBER} concurrent streams is reached`,
           }
-        : this.onBegin({ group: frame.group, from: frame.from, streamMetadata, totalBytes })
+        : this.onBegin({ from: frame.from, streamMetadata, totalBytes })
     if ('message' in sink) {
       this.sendAck(streamId, STREAM_STATUS_REJECTED, 0, sink.message)
       return

@@ -107,7 +107,7 @@ export class TestMember implements TransportCallbacks {
   onReadFinished(): void {
     this.socketReadCount++
   }
-  fillRaftHeaderFields(_group: number, _to: number, stamp: RaftHeaderFields): void {
+  fillRaftHeaderFields(_to: number, stamp: RaftHeaderFields): void {
     Object.assign(stamp, this.raftHeaderOverrides)
   }
   rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null {
@@ -186,7 +186,6 @@ export const openRawConnection = async (
         clusterIdLowWord: low,
         from,
         to,
-        group: 0,
         senderTimestampUs: 0,
       }
       writeHeader(new DataView(frame.buffer), 0, head, newRaftHeaderFields(), body.length)
@@ -206,7 +205,7 @@ export const openRawConnection = async (
 }
 
 const describeFrame = (frame: Frame): string => {
-  if (frame.kind === RAFT_MESSAGE_FRAME) return `raft ${frame.group} ${frame.body[1]}/${frame.body[9]}`
+  if (frame.kind === RAFT_MESSAGE_FRAME) return `raft ${frame.body[1]}/${frame.body[9]}`
   const batch = decodeBatch(frame.body)
   if (batch !== null) return `batch ${batch.incarnation}.${batch.number} ${batch.encodedBatch.length} bytes`
   const notice = decodeBatchVerdict(frame.body)

@@ -22,20 +22,20 @@ import { NETWORK_KEY, networkKeysOf, raftMessageOf, TestMember, withMembers } fr
 test('delivers Raft messages, batches and batch verdicts to their recipients, in order per connection', () =>
   withMembers([{}, {}, {}], async (a, b, c) => {
     for (let i = 0; i < 100; i++) {
-      a!.transport.send(i, 2, raftMessageOf(MSG_APP, i))
-      assert.equal(a!.transport.sendBatch(0, 2, 7, i, new Uint8Array(i)), true)
+      a!.transport.send(2, raftMessageOf(MSG_APP, i))
+      assert.equal(a!.transport.sendBatch(2, 7, i, new Uint8Array(i)), true)
     }
-    a!.transport.send(0, 3, raftMessageOf(MSG_VOTE, 1))
-    c!.transport.sendBatchVerdict(0, 1, 7, 5, VERDICT_BATCH_REJECTED)
+    a!.transport.send(3, raftMessageOf(MSG_VOTE, 1))
+    c!.transport.sendBatchVerdict(1, 7, 5, VERDICT_BATCH_REJECTED)
     await b!.waitUntil(() => b!.receivedFrames.length === 200)
     await c!.waitUntil(() => c!.receivedFrames.length === 1)
     await a!.waitUntil(() => a!.receivedFrames.length === 1)
     const expected = Array.from({ length: 100 }, (_, i) => [
-      `1: raft ${i} 3/${i}`,
+      `1: raft 3/${i}`,
       `1: batch 7.${i} ${i} bytes`,
     ])
     assert.deepEqual(b!.receivedFrames, expected.flat())
-    assert.deepEqual(c!.receivedFrames, ['1: raft 0 5/1'])
+    assert.deepEqual(c!.receivedFrames, ['1: raft 5/1'])
     assert.deepEqual(a!.receivedFrames, ['3: notice 7.5 1'])
   }))
 
@@ -43,7 +43,7 @@ test('sends the frames of one loop iteration in one write and delivers them toge
   withMembers([{}, {}], async (a, b) => {
     const before = a!.peerStatusOf(2)!
     const { socketReadCount } = b!
-    for (let i = 0; i < 50; i++) a!.transport.send(0, 2, raftMessageOf(MSG_APP, i))
+    for (let i = 0; i < 50; i++) a!.transport.send(2, raftMessageOf(MSG_APP, i))
     a!.transport.flush()
     await b!.waitUntil(() => b!.receivedFrames.length === 50)
     const after = a!.peerStatusOf(2)!
@@ -51,8 +51,8 @@ test('sends the frames of one loop iteration in one write and delivers them toge
     assert.equal(after.sentFrames - before.sentFrames, 50)
     assert.equal(b!.socketReadCount - socketReadCount, 1)
     // Frames are also coalesced without an explicit flush.
-    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
-    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 2))
+    a!.transport.send(2, raftMessageOf(MSG_APP, 1))
+    a!.transport.send(2, raftMessageOf(MSG_APP, 2))
     await b!.waitUntil(() => b!.receivedFrames.length === 52)
     assert.equal(a!.peerStatusOf(2)!.writes - after.writes, 1)
   }))
@@ -66,7 +66,7 @@ test('delivers large messages intact', () =>
     b!.frameObserver = (f) => {
       last = f.body.length === large.length ? f.body[8_999_999]! : -1
     }
-    a!.transport.send(0, 2, large)
+    a!.transport.send(2, large)
     await b!.waitUntil(() => b!.receivedFrames.length === 1)
     assert.equal(last, 77)
   }))
@@ -76,14 +76,14 @@ test('drops and counts Raft messages and rejects batches while disconnected', ()
     [{}],
     async (a) => {
       a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port: 1 } }])
-      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
-      assert.equal(a!.transport.sendBatch(0, 2, 1, 1, new Uint8Array(4)), false)
+      a!.transport.send(2, raftMessageOf(MSG_APP, 1))
+      assert.equal(a!.transport.sendBatch(2, 1, 1, new Uint8Array(4)), false)
       await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError !== '')
       const { state, droppedFrames, rejectedBatches, lastError } = a!.peerStatusOf(2)!
       assert.deepEqual([state, droppedFrames, rejectedBatches], ['dialing', 1, 1])
       assert.equal(lastError, 'connection refused by 127.0.0.1:1')
-      a!.transport.send(0, 99, raftMessageOf(MSG_APP, 1))
-      assert.equal(a!.transport.sendBatch(0, 99, 1, 1, new Uint8Array(4)), false)
+      a!.transport.send(99, raftMessageOf(MSG_APP, 1))
+      assert.equal(a!.transport.sendBatch(99, 1, 1, new Uint8Array(4)), false)
     },
     true,
   ))
@@ -93,27 +93,27 @@ test('a full send queue rejects batches first, then drops Raft messages', () =>
   withMembers([{ keepaliveMs: 60_000 }, { keepaliveMs: 60_000 }], async (a, b) => {
     const section = new Uint8Array(1024 * 1024)
     let taken = 0
-    while (a!.transport.sendBatch(0, 2, 1, taken + 1, section)) taken++
+    while (a!.transport.sendBatch(2, 1, taken + 1, section)) taken++
     assert.equal(taken, BATCH_SEND_QUEUE_LIMIT_BYTES / section.length - 1)
     const large = new Uint8Array(4 * 1024 * 1024)
     large.set(raftMessageOf(MSG_APP, 1))
     let sent = 0
     while (a!.peerStatusOf(2)!.droppedFrames === 0) {
-      a!.transport.send(0, 2, large)
+      a!.transport.send(2, large)
       sent++
     }
     assert.equal(sent - 1, 6)
     assert.ok(a!.peerStatusOf(2)!.queuedBytes <= 32 * 1024 * 1024)
     // A vote uses the control channel and bypasses the full queue. Every frame that was accepted still
     // arrives.
-    a!.transport.send(0, 2, raftMessageOf(MSG_VOTE, 1))
+    a!.transport.send(2, raftMessageOf(MSG_VOTE, 1))
     await b!.waitUntil(() => b!.receivedFrames.length === taken + sent)
     const batches = b!.receivedFrames.filter((h) => h.includes('batch'))
     assert.deepEqual(
       batches,
       Array.from({ length: taken }, (_, i) => `1: batch 1.${i + 1} ${section.length} bytes`),
     )
-    assert.notEqual(b!.receivedFrames.at(-1), '1: raft 0 5/1')
+    assert.notEqual(b!.receivedFrames.at(-1), '1: raft 5/1')
   }))
 
 test('sends relay frames only to connected members, and drops them under backpressure', () =>
@@ -138,7 +138,7 @@ test('reports a member that exits, and reconnects after it restarts', () =>
   withMembers([{}, {}], async (a, b) => {
     await b!.transport.close()
     await a!.waitUntil(() => a!.callbackEvents.filter((e) => e.startsWith('down 2')).length === 3)
-    assert.equal(a!.transport.sendBatch(0, 2, 1, 1, new Uint8Array(4)), false)
+    assert.equal(a!.transport.sendBatch(2, 1, 1, new Uint8Array(4)), false)
     const again = new TestMember(2, {
       listen: b!.address,
       localIdentity: { ...localIdentityOf(2), incarnation: 2 },
@@ -149,7 +149,7 @@ test('reports a member that exits, and reconnects after it restarts', () =>
       await a!.waitForConnection(2)
       await a!.waitUntil(() => a!.callbackEvents.includes('started 2 2'))
       assert.equal(a!.callbackEvents.filter((e) => e === 'started 2 1').length, 1)
-      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 5))
+      a!.transport.send(2, raftMessageOf(MSG_APP, 5))
       await again.waitUntil(() => again.receivedFrames.length === 1)
       assert.equal(a!.peerStatusOf(2)!.connectCount, 6)
     } finally {
@@ -168,7 +168,6 @@ test('disconnects and redials a member that stops responding', async () => {
       clusterIdLowWord: 0,
       from: 2,
       to: 1,
-      group: 0,
       senderTimestampUs: 0,
     }
     writeHeader(new DataView(frame.buffer), 0, head, newRaftHeaderFields(), 0)
@@ -220,7 +219,7 @@ test('frames carry the term, lease, commit index, disk health and echoed timesta
       leaderCommitIndex: 1234,
     }
     const before = performance.now()
-    a!.transport.send(0, 2, raftMessageOf(MSG_HEARTBEAT, 1, 4))
+    a!.transport.send(2, raftMessageOf(MSG_HEARTBEAT, 1, 4))
     const after = performance.now()
     await b!.waitUntil(() => b!.receivedFrames.length === 1)
     b!.raftHeaderOverrides = {
@@ -234,12 +233,12 @@ test('frames carry the term, lease, commit index, disk health and echoed timesta
       assert.equal(f.diskFailing, true)
       echoMs = f.echoedLocalTimeMs
     }
-    b!.transport.sendKeepalive(0, 1)
+    b!.transport.sendKeepalive(1)
     await a!.waitUntil(() => a!.receivedFrames.length === 1)
     assert.ok(echoMs > before - 0.001 && echoMs <= after, `${before} ${echoMs} ${after}`)
     // An echo of a timestamp that was never sent is invalid.
     b!.raftHeaderOverrides = { echoedTimestampUs: 5 }
-    b!.transport.sendKeepalive(0, 1)
+    b!.transport.sendKeepalive(1)
     await a!.waitUntil(() => a!.receivedFrames.length === 2)
     assert.equal(echoMs, Number.NEGATIVE_INFINITY)
   }))
@@ -252,7 +251,7 @@ test('dials a moved member at its new address and disconnects a removed member',
       await b!.transport.close()
       a!.transport.setPeers([moved.peer])
       await a!.waitForConnection(2)
-      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+      a!.transport.send(2, raftMessageOf(MSG_APP, 1))
       await moved.waitUntil(() => moved.receivedFrames.length === 1)
       moved.transport.setPeers([a!.peer])
       await moved.waitForConnection(1)
@@ -315,7 +314,7 @@ test('dials a member with a stale DNS record at the address that it connected fr
       await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError.startsWith('connection refused by 127.0.0.9'))
       b!.transport.setPeers([a!.peer])
       await a!.waitForConnection(2)
-      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+      a!.transport.send(2, raftMessageOf(MSG_APP, 1))
       await b!.waitUntil(() => b!.receivedFrames.length === 1)
     },
     true,

@@ -148,20 +148,20 @@ export class TcpTransport implements ClusterTransport {
     }
   }
 
-  send(group: number, to: number, message: Uint8Array): void {
-    this.connections.get(to)?.sendRaftMessage(group, message)
+  send(to: number, message: Uint8Array): void {
+    this.connections.get(to)?.sendRaftMessage(message)
   }
 
-  sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean {
-    return this.connections.get(to)?.sendBatch(group, incarnation, number, section) ?? false
+  sendBatch(to: number, incarnation: number, number: number, section: Uint8Array): boolean {
+    return this.connections.get(to)?.sendBatch(incarnation, number, section) ?? false
   }
 
-  sendBatchVerdict(group: number, to: number, incarnation: number, number: number, verdict: number): void {
-    this.connections.get(to)?.sendBatchVerdict(group, incarnation, number, verdict)
+  sendBatchVerdict(to: number, incarnation: number, number: number, verdict: number): void {
+    this.connections.get(to)?.sendBatchVerdict(incarnation, number, verdict)
   }
 
-  sendKeepalive(group: number, to: number, body?: Uint8Array): void {
-    this.connections.get(to)?.sendKeepalive(group, body)
+  sendKeepalive(to: number, body?: Uint8Array): void {
+    this.connections.get(to)?.sendKeepalive(body)
   }
 
   /** Sends a message to another member's front end. Returns false if it was dropped. */
@@ -180,10 +180,10 @@ export class TcpTransport implements ClusterTransport {
     this.frameWriter.flush()
   }
 
-  openStream(group: number, to: number, head: Uint8Array, totalBytes: number): OutgoingStream {
+  openStream(to: number, head: Uint8Array, totalBytes: number): OutgoingStream {
     const connection = this.connections.get(to)
     if (connection === undefined) throw new StreamFailed(`cannot open a stream to the unknown member ${to}`)
-    return connection.outgoingStreams.open(group, head, totalBytes)
+    return connection.outgoingStreams.open(head, totalBytes)
   }
 
   /**

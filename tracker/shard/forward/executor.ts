@@ -75,7 +75,7 @@ export class Executor {
     this.peerRefreshRing = new WordRing(rings.peerRefreshRingBuffer)
     this.admission = admissions.createChangeAdmission({
       store,
-      changesPerSecond: options.floodThreshold,
+      floodThreshold: options.floodThreshold,
       maxPendingChanges: this.pendingChanges.changeRing.slotCount,
       seed,
     })

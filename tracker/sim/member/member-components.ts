@@ -17,19 +17,18 @@ import type { SimulatedNetwork } from './member-network.ts'
 
 export const createSimulatedChangeFeed = (
   environment: NodeEnvironment,
-  swarm: SwarmMachine,
+  swarmMachine: SwarmMachine,
   identity: Identity,
   incarnation: number,
   isBootstrapped: () => boolean,
 ): RingFeed =>
   new RingFeed({
-    member: identity.memberId,
+    memberId: identity.memberId,
     incarnation,
     frontEndRings: environment.frontEndRingBuffers,
     acknowledgesBeforeCommit: environment.injectedBug === 'acks-before-commit',
-    now: () => swarm.timeMs,
-    timeMs: () => swarm.timeMs,
-    lastAppliedBatchOf: (member) => swarm.lastBatch(member),
+    now: () => swarmMachine.timeMs,
+    swarmMachine,
     unappliedBootstrapEntry: () =>
       isBootstrapped() ? null : bootstrapEntry(identity.bootstrapRecord as BootstrapRecord),
   })
@@ -47,9 +46,9 @@ export const createMemberReports = (
   network: SimulatedNetwork,
 ): MemberReports =>
   new MemberReports({
-    localMemberId: identity.memberId,
+    memberId: identity.memberId,
     otherMemberIds: () => member.otherMemberIds,
-    send: (to, body) => network.sendKeepalive(0, to, body),
+    send: (to, body) => network.sendKeepalive(to, body),
     onObservedAddress: (met) => network.recordAdvertisedAddress(met),
     ownReport: () => ({
       version: '',

@@ -150,7 +150,7 @@ export class SimulatedNetwork {
       this.frameTimestampClock,
       () => environment.clock.now(),
       {
-        fillRaftHeaderFields: (_group, to, stamp) => this.handler.fillRaftHeaderFields(to, stamp),
+        fillRaftHeaderFields: (to, stamp) => this.handler.fillRaftHeaderFields(to, stamp),
       },
     )
     this.snapshotStreams = new SimulatedSnapshotStreams({
@@ -195,41 +195,39 @@ export class SimulatedNetwork {
     return id === this.id ? this.environment.nodeNumber : (this.nodeNumbersById.get(id) ?? 0)
   }
 
-  send(group: number, to: number, message: Uint8Array): void {
-    this.sendFrameWithRaftState(null, RAFT_MESSAGE_FRAME, group, to, message)
+  send(to: number, message: Uint8Array): void {
+    this.sendFrameWithRaftState(null, RAFT_MESSAGE_FRAME, to, message)
   }
 
-  sendBatch(group: number, to: number, its: number, number: number, section: Uint8Array): boolean {
+  sendBatch(to: number, its: number, number: number, section: Uint8Array): boolean {
     return this.sendFrameWithRaftState(
       APPENDS_CHANNEL,
       BATCH_FRAME,
-      group,
       to,
       this.injectResendOldBatchBug(section),
       encodeBatchIdAndVerdict(its, number),
     )
   }
 
-  sendBatchVerdict(group: number, to: number, its: number, number: number, verdict: number): void {
+  sendBatchVerdict(to: number, its: number, number: number, verdict: number): void {
     this.sendFrameWithRaftState(
       APPENDS_CHANNEL,
       BATCH_VERDICT_FRAME,
-      group,
       to,
       encodeBatchIdAndVerdict(its, number, verdict),
     )
   }
 
-  sendKeepalive(group: number, to: number, body?: Uint8Array): void {
-    this.sendFrameWithRaftState(null, KEEPALIVE_FRAME, group, to, body)
+  sendKeepalive(to: number, body?: Uint8Array): void {
+    this.sendFrameWithRaftState(null, KEEPALIVE_FRAME, to, body)
   }
 
   flush(): void {
     this.frameWriter.flush()
   }
 
-  openStream(group: number, to: number, head: Uint8Array, totalBytes: number): OutgoingStream {
-    return this.snapshotStreams.open(to, group, head, totalBytes)
+  openStream(to: number, head: Uint8Array, totalBytes: number): OutgoingStream {
+    return this.snapshotStreams.open(to, head, totalBytes)
   }
 
   query(address: string, query: Uint8Array): Promise<Uint8Array> {
@@ -407,13 +405,12 @@ export class SimulatedNetwork {
   private sendFrameWithRaftState(
     channel: number | null,
     kind: number,
-    group: number,
     to: number,
     body?: Uint8Array,
     prefix?: Uint8Array,
   ): boolean {
     const sinkTo = this.frameSinkToMember(to, channel)
-    return sinkTo !== null && this.frameWriter.writeWithRaftState(sinkTo, kind, group, to, body, prefix)
+    return sinkTo !== null && this.frameWriter.writeWithRaftState(sinkTo, kind, to, body, prefix)
   }
 
   /**

@@ -307,8 +307,7 @@ class SimulatedMember implements SimulatedMemberProcess {
           ...environment.raftCore,
           create: (options) => (this.raftGroupHandle = environment.raftCore.create(options)),
         },
-        group: 0,
-        id: identity.memberId,
+        memberId: identity.memberId,
         incarnation,
         log,
         machine,
@@ -324,10 +323,10 @@ class SimulatedMember implements SimulatedMemberProcess {
         requestTimeoutMs:
           environment.injectedBug === 'resends-expired-changes' ? Infinity : REQUEST_TIMEOUT_MS,
         snapshotLogBytes: environment.snapshotLogBytes,
-        transfersToHighestPriority: environment.preferHighest,
+        preferHighest: environment.preferHighest,
         isFirstStart: incarnation === 1 || environment.injectedBug === 'votes-after-restart',
         clusterVersion: () => environment.store.clusterVersion,
-        leaderPriorityOf: (id) => this.roster!.leadershipPreferenceOf(id),
+        leaderPriorityOf: (id) => this.roster!.leaderPriorityOf(id),
         onLeadershipChange: (leads) => {
           environment.recordTraceEvent(leads ? 'elected' : 'steppedDown', this.term)
           this.incarnationRegistry!.onLeadershipChange(leads, (id, nonce) =>
@@ -346,7 +345,6 @@ class SimulatedMember implements SimulatedMemberProcess {
     const { clock } = environment
     const { replica } = member
     this.snapshotTransfers = new SnapshotTransfers({
-      raftGroupId: 0,
       log,
       transport: network,
       now: () => clock.now(),

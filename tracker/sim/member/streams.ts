@@ -49,13 +49,13 @@ export class SimulatedSnapshotStreams {
     this.options = options
   }
 
-  open(to: number, group: number, head: Uint8Array, totalBytes: number): OutgoingStream {
+  open(to: number, head: Uint8Array, totalBytes: number): OutgoingStream {
     let streams = this.outgoingByMemberId.get(to)
     if (streams === undefined) {
       streams = new OutgoingStreams(this.options.writer, to, () => this.options.bulkConnectionTo(to))
       this.outgoingByMemberId.set(to, streams)
     }
-    return streams.open(group, head, totalBytes)
+    return streams.open(head, totalBytes)
   }
 
   /** Handles a stream frame or acknowledgement. `bytes` is the whole encoded frame. */

@@ -187,7 +187,7 @@ export const simulateFlood = async (
     snapshotLogBytes: 64 * 1024,
     diskLatency: { syncMs: 1, syncJitterMs: 0.1 },
     maxClockDriftFraction: 0.005,
-    rateLimitChangesPerSecond: RATE_LIMIT_CHANGES_PER_SECOND,
+    floodThreshold: RATE_LIMIT_CHANGES_PER_SECOND,
     startMemberProcess: startMember,
     raftCore: await sharedRaftCoreWithRandom(random.fork()),
   })

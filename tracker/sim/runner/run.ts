@@ -89,7 +89,7 @@ export const runSimulation = async (options: RunOptions): Promise<SimulationResu
     // Clock jumps already use up the clock error that leases tolerate, so runs with jumps have no drift.
     maxClockDriftFraction: jumps ? 0 : random.pick([0, 0.005, 0.04]),
     injectedBug: options.injectedBug,
-    rateLimitChangesPerSecond: 0,
+    floodThreshold: 0,
     startMemberProcess: startMember,
     raftCore: await sharedRaftCoreWithRandom(random.fork()),
     printTraceLine: options.printTraceLine,

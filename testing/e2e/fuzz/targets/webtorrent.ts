@@ -69,7 +69,7 @@ export function webTorrentTarget(): FuzzTarget {
     maxAwaitingLeader: 8,
     localMember: { id: MEMBER_ID, incarnation: 1 },
     sendToReplica: () => {},
-    randomSeed: 1,
+    seed: 1,
   })
   const clients = Array.from({ length: 8 }, () => new FakeClient())
   let nowMs = 0

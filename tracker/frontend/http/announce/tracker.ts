@@ -108,7 +108,7 @@ export type HttpTrackerOptions = {
   readonly floodThreshold?: number
   readonly topTalkers?: SharedArrayBuffer
   readonly deniedNetworks: DeniedNetworks
-  readonly randomSeed: number
+  readonly seed: number
   /** Access to the other shards. If absent, this shard must own every torrent. */
   readonly shards?: ShardClient
 }
@@ -161,19 +161,19 @@ export class HttpTracker {
 
   constructor(options: HttpTrackerOptions) {
     this.options = options
-    this.announcer = new Announcer(options.store, options.randomSeed)
+    this.announcer = new Announcer(options.store, options.seed)
     this.authenticator = new Authenticator(options.store)
     this.peerExpiryRefreshRing = new WordRing(options.changeRingBuffers.peerRefreshRingBuffer)
     this.pendingChanges = new PendingChanges<AnnounceAwaitingCommit>(options.changeRingBuffers)
-    this.intervalJitter = new IntervalJitter(options.randomSeed)
-    this.lonelyPeers = new LonelyPeerIntervals(options.servingState, options.randomSeed)
+    this.intervalJitter = new IntervalJitter(options.seed)
+    this.lonelyPeers = new LonelyPeerIntervals(options.servingState, options.seed)
     this.deniedNetworks = options.deniedNetworks
     this.topTalkers = options.topTalkers === undefined ? null : new TopTalkersSampler(options.topTalkers)
     this.admission = createChangeAdmission({
       store: options.store,
-      changesPerSecond: options.floodThreshold ?? 0,
+      floodThreshold: options.floodThreshold ?? 0,
       maxPendingChanges: this.pendingChanges.changeRing.slotCount,
-      seed: options.randomSeed,
+      seed: options.seed,
     })
     this.settings = options.store.settings
     this.shardedFullScrape =

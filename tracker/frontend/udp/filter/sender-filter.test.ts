@@ -24,11 +24,11 @@ const BATCH_SIZE = 128
 const arrayOfLength = <T>(length: number, item: (i: number) => T): T[] =>
   Array.from({ length }, (_, i) => item(i))
 
-function setUp(family: 4 | 6, floodChangesPerSecond = 1000) {
+function setUp(family: 4 | 6, floodThreshold = 1000) {
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(1 << 20, false), true))
   const counts = counterArrayOver(createCounterBuffer())
   const senderFilter = new SenderFilter(counts, store, {
-    rateLimiter: floodChangesPerSecond === 0 ? null : new RateLimiter(floodChangesPerSecond, 7),
+    rateLimiter: floodThreshold === 0 ? null : new RateLimiter(floodThreshold, 7),
     requestTimeoutMs: 3500,
     seed: 7,
     topTalkers: createTopTalkersBuffer(),

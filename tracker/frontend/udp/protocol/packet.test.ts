@@ -43,7 +43,7 @@ function setUpTracker(
   replica.attachWorkerRings(changeRingBuffers)
   const admission = new ChangeAdmission({
     store: replica.store,
-    changesPerSecond: 1,
+    floodThreshold: 1,
     maxPendingChanges: 256,
     seed: 1,
   })

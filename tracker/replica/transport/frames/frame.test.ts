@@ -47,7 +47,6 @@ const arbitraryBaseHeaderFields: fc.Arbitrary<BaseHeaderFields> = fc.record({
   clusterIdLowWord: arbitraryUint32,
   from: arbitraryMemberId,
   to: arbitraryMemberId,
-  group: arbitraryUint32,
   senderTimestampUs: arbitraryUint48,
 })
 const arbitraryRaftHeaderFields: fc.Arbitrary<RaftHeaderFields> = fc.record({
@@ -162,7 +161,6 @@ test('the header has the documented layout', () => {
       clusterIdLowWord: 0x05060708,
       from: 0x8090a0b0c0d0e,
       to: 2,
-      group: 0x11121314,
       senderTimestampUs: 0x212223242526,
     },
     stamp: {
@@ -178,7 +176,7 @@ test('the header has the documented layout', () => {
   assert.equal(
     bytes.toString('hex').replace(/(.{16})/g, '$1 '),
     '0400000002030702 0102030405060708 0e0d0c0b0a090800 0200000000000000 ' +
-      '14131211e9030000 3635343332310700 0000000026252423 2221090000000000 626f6479',
+      '00000000e9030000 3635343332310700 0000000026252423 2221090000000000 626f6479',
   )
 })
 
@@ -318,7 +316,6 @@ const sampleBaseHeaderFields = (kind: number): BaseHeaderFields => ({
   clusterIdLowWord: 2,
   from: 3,
   to: 4,
-  group: 0,
   senderTimestampUs: 5,
 })
 

@@ -12,7 +12,7 @@
 //   8   u64  first 64 bits of the cluster ID, big-endian; 0 if there is no cluster yet
 //   16  u64  sender's member ID (52 bits)
 //   24  u64  recipient's member ID
-//   32  u32  Raft group
+//   32  u32  reserved, 0
 //   36  u32  age of the leader's lease in microseconds, rounded up; 2^32 - 1 if it has none
 //   40  u48  sender's term
 //   46  u48  leader's commit index
@@ -90,7 +90,6 @@ export type Frame = RaftHeaderFields & {
   clusterIdLowWord: number
   from: number
   to: number
-  group: number
   /** The sender's timestamp in microseconds. The recipient only echoes it, so that leases can be computed. */
   senderTimestampUs: number
   /**
@@ -118,7 +117,6 @@ export const newFrame = (): Frame => ({
   clusterIdLowWord: 0,
   from: 0,
   to: 0,
-  group: 0,
   senderTimestampUs: 0,
   echoedLocalTimeMs: Number.NEGATIVE_INFINITY,
   body: new Uint8Array(0),
@@ -133,7 +131,6 @@ export type BaseHeaderFields = Pick<
   | 'clusterIdLowWord'
   | 'from'
   | 'to'
-  | 'group'
   | 'senderTimestampUs'
 >
 
@@ -176,7 +173,7 @@ export const writeHeader = (
   view.setUint32(at + 12, head.clusterIdLowWord, false)
   writeMemberId(view, at + 16, head.from)
   writeMemberId(view, at + 24, head.to)
-  view.setUint32(at + 32, head.group, true)
+  view.setUint32(at + 32, 0, true)
   view.setUint32(
     at + 36,
     leaseUs >= 0 && leaseUs < LEASE_AGE_IF_NO_LEASE ? leaseUs : LEASE_AGE_IF_NO_LEASE,
@@ -229,7 +226,6 @@ export const readHeader = (view: DataView, at: number, out: Frame): void => {
   out.clusterIdLowWord = view.getUint32(at + 12, false)
   out.from = readMemberId(view, at + 16)
   out.to = readMemberId(view, at + 24)
-  out.group = view.getUint32(at + 32, true)
   out.leaseAgeMs = lease === LEASE_AGE_IF_NO_LEASE ? Number.POSITIVE_INFINITY : lease / 1000
   out.term = readUint48(view, at + 40)
   out.leaderCommitIndex = readUint48(view, at + 46)

@@ -11,7 +11,7 @@ export interface Transport {
    * Sends a Raft message to one member. The bytes are copied before this returns. The message is dropped
    * under backpressure.
    */
-  send(group: number, to: number, message: Uint8Array): void
+  send(to: number, message: Uint8Array): void
 }
 
 /** Channel for heartbeats, votes and keepalives, which must not queue behind large frames. */
@@ -72,7 +72,7 @@ export interface TransportCallbacks {
    * Fills in this replica's Raft state for an outgoing frame. Called synchronously from `send` and similar
    * methods.
    */
-  fillRaftHeaderFields(group: number, to: number, stamp: RaftHeaderFields): void
+  fillRaftHeaderFields(to: number, stamp: RaftHeaderFields): void
   /**
    * Decides whether to admit a connecting member. Returns the rejection, or null to accept. Cluster ID and
    * recipient are already verified. `rival` is the process with the same member ID that it would displace, if
@@ -103,7 +103,6 @@ export interface TransportCallbacks {
 }
 
 export type StreamBegin = {
-  readonly group: number
   readonly from: number
   /** A copy of the stream's metadata, which is opaque to the transport. */
   readonly streamMetadata: Uint8Array
@@ -218,22 +217,22 @@ export type RejectedConnectionRecord = {
 
 export interface ClusterTransport extends Transport {
   /** Sends a numbered batch to the current leader. Returns false if it was not sent and must be retried. */
-  sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean
+  sendBatch(to: number, incarnation: number, number: number, section: Uint8Array): boolean
   /**
    * Sends the leader's verdict on a batch from `to` (rejected or accepted). It can be lost if the connection
    * fails.
    */
-  sendBatchVerdict(group: number, to: number, incarnation: number, number: number, verdict: number): void
+  sendBatchVerdict(to: number, incarnation: number, number: number, verdict: number): void
   /**
    * Sends a frame with only timestamps, lease and commit index, and an optional opaque `body`. It may be
    * dropped.
    */
-  sendKeepalive(group: number, to: number, body?: Uint8Array): void
+  sendKeepalive(to: number, body?: Uint8Array): void
   /**
    * Sends all queued frames, with one write per channel. Without this call they are flushed in a microtask.
    */
   flush(): void
-  openStream(group: number, to: number, head: Uint8Array, totalBytes: number): OutgoingStream
+  openStream(to: number, head: Uint8Array, totalBytes: number): OutgoingStream
   /** Sets the complete list of other members. Disconnects removed ones and dials new ones. */
   setPeers(peers: readonly Peer[]): void
   status(): readonly PeerStatus[]
