@@ -1,7 +1,18 @@
 // Tests which data directories are recognized as Skep's own and restricted to their owner.
 
 import assert from 'node:assert/strict'
-import { chmodSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import {
+  chmodSync,
+  chownSync,
+  linkSync,
+  mkdirSync,
+  mkdtempSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -21,3 +32,25 @@ for (const [name, mode] of [
     prepareDataDir(path)
     assert.equal(statSync(path).mode & 0o777, mode)
   })
+
+test("files that root creates in a service's data directory get the directory's owner", {
+  skip: process.getuid?.() !== 0 && 'only root can change owners',
+}, (t) => {
+  const path = mkdtempSync(join(tmpdir(), 'skep-data-dir-'))
+  t.after(() => rmSync(path, { recursive: true }))
+  chownSync(path, 4242, 4242)
+  mkdirSync(join(path, 'replica'))
+  mkdirSync(join(path, 'other'))
+  for (const name of ['other/a', 'other/b']) writeFileSync(join(path, name), '')
+  symlinkSync(join(path, 'other'), join(path, 'replica/symlink'))
+  linkSync(join(path, 'other/b'), join(path, 'replica/hard-link'))
+  const script = `
+    require(${JSON.stringify(join(import.meta.dirname, 'data-dir.ts'))}).prepareDataDir('.')
+    fs.writeFileSync('replica/new', '')
+    process.exit()`
+  execFileSync(process.execPath, ['-e', script], { cwd: path })
+  const owners = ['replica', 'replica/new', 'other', 'other/a', 'other/b'].map(
+    (name) => statSync(join(path, name)).uid,
+  )
+  assert.deepEqual(owners, [4242, 4242, 0, 0, 0])
+})

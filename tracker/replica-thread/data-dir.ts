@@ -9,6 +9,7 @@ import {
   constants,
   existsSync,
   fsyncSync,
+  lchownSync,
   lstatSync,
   mkdirSync,
   openSync,
@@ -57,6 +58,7 @@ export function prepareDataDir(path: string): { readonly restrictedPathCount: nu
       .filter((name) => SKEP_DATA_FILE_NAME_PATTERN.test(name) && !/^r\d$/.test(name))
       .map((n) => join(path, n))
     if (names.every((name) => SKEP_DATA_FILE_NAME_PATTERN.test(name))) paths.push(path)
+    returnFilesToOwnerAtExit(path)
     let fixed = 0
     for (let i = 0; i < paths.length && i < MAX_PATHS_TO_CHECK_PERMISSIONS; i++) {
       at = paths[i]!
@@ -76,6 +78,27 @@ export function prepareDataDir(path: string): { readonly restrictedPathCount: nu
     if (error instanceof LogDamaged) throw new DataDirError(error.message, IO)
     throw toDataDirError(path, at, error)
   }
+}
+
+/**
+ * If root works in another user's data directory, such as that of a service, gives Skep's files to that user
+ * when this process exits. The service could otherwise not open the files that root created.
+ */
+export function returnFilesToOwnerAtExit(dataDir: string): void {
+  const { uid, gid } = statSync(dataDir)
+  if (process.getuid?.() !== 0 || uid === 0) return
+  const returnToOwner = (path: string): void => {
+    const found = lstatSync(path, { throwIfNoEntry: false })
+    // A link may lead to a file outside the directory.
+    if (found?.isDirectory()) for (const name of readdirSync(path)) returnToOwner(join(path, name))
+    else if (!found?.isFile() || found.nlink > 1) return
+    if (found.uid === 0) lchownSync(path, uid, gid)
+  }
+  process.once('exit', () => {
+    if (!existsSync(dataDir)) return
+    for (const name of readdirSync(dataDir))
+      if (SKEP_DATA_FILE_NAME_PATTERN.test(name) && name !== 'lost+found') returnToOwner(join(dataDir, name))
+  })
 }
 
 /**

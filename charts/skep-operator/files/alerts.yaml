@@ -2,13 +2,22 @@
 groups:
   - name: skep-trackers
     rules:
+      - alert: SkepDown
+        expr: up{job="skep"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The tracker at {{ $labels.instance }} does not respond
+          description: Prometheus cannot scrape the replica. Check that it is running, and read its log.
+          runbook_url: RUNBOOKS#skepdown
       - alert: SkepNotServing
         expr: max by (namespace, skep_cluster) (skep_serving) == 0
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: No replica of {{ $labels.namespace }}/{{ $labels.skep_cluster }} is serving announces
+          summary: No replica of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} is serving announces
           description: The cluster has no leader or no lease, so requests wait and then fail. If a majority of the voters is permanently lost, run a recovery.
           runbook_url: RUNBOOKS#skepnotserving
       - alert: SkepReplicaNotServing
@@ -17,7 +26,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Replica {{ $labels.pod }} has not served announces for 5 minutes
+          summary: Replica {{ or $labels.pod $labels.instance }} has not served announces for 5 minutes
           description: The other replicas handle its traffic. One more failure may lose quorum.
           runbook_url: RUNBOOKS#skepreplicanotserving
       - alert: SkepMigrationStuck
@@ -26,7 +35,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} slots of {{ $labels.namespace }}/{{ $labels.skep_cluster }} have not moved for 15 minutes"
+          summary: "{{ $value }} slots of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} have not moved for 15 minutes"
           description: Their current shards keep serving them. The source or the target may have no leader. skep ctl shards shows the reason.
           runbook_url: RUNBOOKS#skepmigrationstuck
       - alert: SkepDiskFull
@@ -35,7 +44,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The disk of {{ $labels.pod }} is full
+          summary: The disk of {{ or $labels.pod $labels.instance }} is full
           description: New peers are rejected with an error, and known peers are still served. Free disk space, or increase spec.storage.size.
           runbook_url: RUNBOOKS#skepdiskfull
       - alert: SkepCertificateExpiring
@@ -44,7 +53,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The certificate of {{ $labels.pod }} expires in {{ $value | humanizeDuration }}
+          summary: The certificate of {{ or $labels.pod $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: The certificate has not been renewed. After it expires, clients that verify certificates cannot announce.
           runbook_url: RUNBOOKS#skepcertificateexpiring
       - alert: SkepCertificateUnusable
@@ -53,7 +62,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} cannot use the new certificate"
+          summary: "{{ or $labels.pod $labels.instance }} cannot use the new certificate"
           description: The previous certificate stays in use until it expires. The replica's status reports what is wrong with the files.
           runbook_url: RUNBOOKS#skepcertificateunusable
       - alert: SkepTableAlmostFull
@@ -62,7 +71,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The swarm table of {{ $labels.namespace }}/{{ $labels.skep_cluster }} is {{ $value | humanizePercentage }} full
+          summary: The swarm table of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} is {{ $value | humanizePercentage }} full
           description: When the table is full, new peers get a response but are not stored. Its capacity is fixed at bootstrap, so back up and restore into a cluster with a larger spec.memory.
           runbook_url: RUNBOOKS#skeptablealmostfull
       - alert: SkepTorrentsUnseeded
@@ -70,7 +79,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "{{ $value }} torrents of {{ $labels.namespace }}/{{ $labels.skep_cluster }} have leechers but no seeder"
+          summary: "{{ $value }} torrents of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} have leechers but no seeder"
           description: For 5 minutes, more torrents have had no seeder than at any time in the day before. Their leechers may be unable to finish.
           runbook_url: RUNBOOKS#skeptorrentsunseeded
       - alert: SkepDatagramsDropped
@@ -79,7 +88,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The kernel is dropping UDP datagrams for {{ $labels.pod }}
+          summary: The kernel is dropping UDP datagrams for {{ or $labels.pod $labels.instance }}
           description: Raise net.core.rmem_max on the nodes, or add replicas.
           runbook_url: RUNBOOKS#skepdatagramsdropped
       - alert: SkepConnectionsRefused
@@ -87,7 +96,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} has reached its HTTP connection limit"
+          summary: "{{ or $labels.pod $labels.instance }} has reached its HTTP connection limit"
           description: Add replicas, or raise max-http-connections in spec.options.
           runbook_url: RUNBOOKS#skepconnectionsrefused
       - alert: SkepPerIPConnectionLimit
@@ -96,7 +105,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} is rejecting HTTP connections over the per-IP limit"
+          summary: "{{ or $labels.pod $labels.instance }} is rejecting HTTP connections over the per-IP limit"
           description: Either one address is flooding the tracker, or a proxy is missing from the trusted proxies, so all of its clients share one limit.
           runbook_url: RUNBOOKS#skepperipconnectionlimit
       - alert: SkepHTTPBufferLimit
@@ -104,7 +113,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} is closing HTTP connections because clients do not read their responses"
+          summary: "{{ or $labels.pod $labels.instance }} is closing HTTP connections because clients do not read their responses"
           description: Unsent responses and unread requests have reached the shared buffer limit of 64 MiB. Connections that would exceed it are closed, so memory use stays bounded.
           runbook_url: RUNBOOKS#skephttpbufferlimit
       - alert: SkepCopiedReplicaRejected
@@ -112,7 +121,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.pod }} rejected a replica that runs from a copied data directory"
+          summary: "{{ or $labels.pod $labels.instance }} rejected a replica that runs from a copied data directory"
           description: A volume was rolled back to an older copy, or a replica is running twice. That replica neither votes nor serves clients. One more failure may lose quorum.
           runbook_url: RUNBOOKS#skepcopiedreplicarejected
       - alert: SkepDiskSlow
@@ -121,7 +130,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Log writes on {{ $labels.pod }} take {{ $value | humanizeDuration }} on average"
+          summary: "Log writes on {{ or $labels.pod $labels.instance }} take {{ $value | humanizeDuration }} on average"
           description: Every new peer waits for a disk write on a majority of the voters. Use a faster StorageClass.
           runbook_url: RUNBOOKS#skepdiskslow
       - alert: SkepElections
@@ -129,7 +138,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The leader of {{ $labels.namespace }}/{{ $labels.skep_cluster }} changes often
+          summary: The leader of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} changes often
           description: "{{ $value | humanize }} elections in 15 minutes. Check for restarts, CPU saturation and network partitions. A longer spec.keepalive (heartbeat interval) tolerates longer delays."
           runbook_url: RUNBOOKS#skepelections
       - alert: SkepApplyLag
@@ -138,7 +147,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} is {{ $value | humanize }} log entries behind"
+          summary: "{{ or $labels.pod $labels.instance }} is {{ $value | humanize }} log entries behind"
           description: The replica's responses are stale. Give it more CPU, or reduce the announce rate.
           runbook_url: RUNBOOKS#skepapplylag
   - name: skep-operator
@@ -198,7 +207,8 @@ groups:
           description: See the message of the MulticastReady condition. Clients that use an announce URL are not affected.
           runbook_url: RUNBOOKS#skepmulticastnotready
       - alert: SkepNoOperator
-        expr: absent(skep_operator_leader == 1)
+        # Only targets in Kubernetes have a namespace. Elsewhere, no operator is expected.
+        expr: absent(skep_operator_leader == 1) and on () count(up{namespace!=""})
         for: 5m
         labels:
           severity: warning

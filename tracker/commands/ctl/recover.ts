@@ -9,6 +9,7 @@ import { ExitError } from '@skep/runtime/command.ts'
 import { FAILURE, IO, OK } from '@skep/runtime/exit-codes.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { recoverAsSoleMember } from '../../replica/membership/recover.ts'
+import { returnFilesToOwnerAtExit } from '../../replica-thread/data-dir.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
@@ -35,6 +36,7 @@ async function runRecover({ config, options, json, print, printResult }: CtlCont
     throw new ExitError(
       `${dataDir} contains no replica data; set --data-dir to a replica's directory, such as skep-data/r0`,
     )
+  returnFilesToOwnerAtExit(dataDir)
   try {
     const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
     const log = await openLog(levelDbDisk(folder))
