@@ -54,7 +54,7 @@ export type ReplicaStartupResources = {
   readonly log: LogStore
   /** Injects delays into disk writes. */
   readonly diskDelayInjector: InjectedDiskDelay
-  readonly raftCore: Core
+  readonly core: Core
   readonly identity: Identity
   /** The members known before the log or a snapshot is applied. */
   readonly startDirectory: Directory
@@ -181,7 +181,6 @@ function createRaftMember(base: StateComponents) {
   const member: Member<PendingRingBatch> = new Member(
     {
       ...base,
-      core: base.raftCore,
       memberId: identity.memberId,
       machine: base.membersMachine,
       feed: base.changeFeed,

@@ -55,8 +55,8 @@ const main = async (): Promise<void> => {
   const log = await openLog(withDiskDelay(levelDbDisk(join(options.dataDir, 'replica')), diskDelayInjector))
   throwIfStopped()
   const { identity, network } = await establishIdentity(log)
-  const raftCore = await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES })
-  raftCore.warmUp()
+  const core = await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES })
+  core.warmUp()
   collectGarbageAfterStartup()
   throwIfStopped()
   const swarmTableBuffers = allocateTableBuffers(
@@ -70,7 +70,7 @@ const main = async (): Promise<void> => {
       emitToMainThread,
       log,
       diskDelayInjector,
-      raftCore,
+      core,
       identity,
       startDirectory,
       swarmTableBuffers,

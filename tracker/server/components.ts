@@ -120,7 +120,7 @@ const proxyPortOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Sour
     : {
         host: config.proxiedUdpHost,
         port: config.proxiedUdpPort,
-        trustedNetworks: config.trustedProxies,
+        trustedProxies: config.trustedProxies,
         skipIfUnavailable:
           sources.get('proxiedUdpPort') === 'default' && sources.get('proxiedUdpHost') === 'default',
       }

@@ -73,7 +73,7 @@ function socketInMemory() {
   return { socket, arriving, sent }
 }
 
-export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonly string[] = []) {
+export function createProxiedWorker(host = '127.0.0.1', trustedProxies: readonly string[] = []) {
   const replica = new LocalReplica(16 << 20)
   const changeRingBuffers = allocateFrontEndRings(256, 256)
   replica.attachWorkerRings(changeRingBuffers)
@@ -86,7 +86,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonl
   const { socket, arriving, sent } = socketInMemory()
   const clock = [10_000]
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
-  const attachment = { host, port: 0, trustedNetworks, skipIfUnavailable: false }
+  const attachment = { host, port: 0, trustedProxies, skipIfUnavailable: false }
   const port = new ProxiedPort({
     socket,
     proxyPortOptions: attachment,

@@ -42,7 +42,7 @@ async function setUp(
     servingState: replica.servingStateBuffer,
     ringBuffersByWorker,
   }
-  const proxied = { ...listener, trustedNetworks: [] }
+  const proxied = { ...listener, trustedProxies: [] }
   const workers = await startUdpWorkers({ hosts: ['127.0.0.1'], port: 0, proxied, ...shared }).catch(
     async (error: unknown) => {
       await replica.stop()

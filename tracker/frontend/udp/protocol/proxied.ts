@@ -130,7 +130,7 @@ export class ProxiedPort {
     this.options = options
     this.trustedProxyNetworks = trustedProxiesFor(
       options.proxyPortOptions.host,
-      options.proxyPortOptions.trustedNetworks,
+      options.proxyPortOptions.trustedProxies,
     )
     this.socket = options.socket
     this.virtualSockets = [new VirtualSocket(this, options, false), new VirtualSocket(this, options, true)]

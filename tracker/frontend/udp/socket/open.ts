@@ -13,7 +13,7 @@ export type ProxyPortOptions = {
   /** 0 picks a free port. */
   readonly port: number
   /** Networks whose proxy headers are trusted. If `host` is a loopback address, loopback is trusted too. */
-  readonly trustedNetworks: readonly string[]
+  readonly trustedProxies: readonly string[]
   /** True if the port was not explicitly configured. It is then skipped if it cannot be opened. */
   readonly skipIfUnavailable: boolean
 }
