@@ -14,7 +14,7 @@ const DIRECTORY_CHUNK_HEADER_BYTES = 8
 
 /**
  * A state machine with the member directory. Call `onConfigurationChange` from
- * `ReplicaOptions.onConfigurationChange`. The constructor's callback runs when a member is removed, at the same
+ * the replica's option of that name. The constructor's callback runs when a member is removed, at the same
  * entry on every replica, so that the machine can free that member's state.
  */
 export class MembersMachine implements StateMachine {
