@@ -42,6 +42,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'Adding and removing shards under load, and every front end across shards',
       'testing/e2e/cluster/shards/main.ts',
     ],
+    share: ['skep share against real clients on a LAN', 'testing/e2e/agent/share/main.ts'],
     upgrade: ['Rolling upgrade and rollback', 'testing/e2e/cluster/upgrade/main.ts'],
     webtorrent: ['WebTorrent clients across a failover', 'testing/e2e/clients/webtorrent/main.ts'],
   },

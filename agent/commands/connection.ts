@@ -1,6 +1,7 @@
 // The CLI's WebSocket connection to a running agent. It matches responses to commands and passes on state
 // updates. Reconnecting is left to the caller.
 
+import { addAbortListener } from 'node:events'
 import { ExitError } from '@skep/runtime/command.ts'
 import { FAILURE, NO_PERMISSION, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/runtime/exit-codes.ts'
 import type { CommandInput, ErrorCode, MessageFromAgent, Results } from '@skep/wire/agent/control.ts'
@@ -58,13 +59,18 @@ export class AgentClient {
     })
   }
 
-  /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `ExitError`. */
-  static async open(address: string, token: string): Promise<AgentClient> {
+  /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `ExitError`. `signal` closes the connection. */
+  static async open(address: string, token: string, signal?: AbortSignal): Promise<AgentClient> {
+    signal?.throwIfAborted()
     const hostPort = address.replace(HTTPS_PREFIX_PATTERN, '')
     const secure = hostPort !== address
     const url = `${secure ? 'wss' : 'ws'}://${hostPort}${CONTROL_PATH}`
     const socket = new WebSocket(url, [PROTOCOL, tokenSubprotocol(token)])
     const client = new AgentClient(hostPort, secure, socket)
+    if (signal) {
+      const listener = addAbortListener(signal, () => client.closeWithError(signal.reason))
+      socket.once('close', listener[Symbol.dispose])
+    }
     const timeout = setTimeout(
       () =>
         client.closeWithError(
@@ -111,6 +117,10 @@ export class AgentClient {
     this.socket.close()
   }
 
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.close()
+  }
+
   private handleMessage(message: MessageFromAgent): void {
     if (message.kind === 'progress') this.pendingRequestsById.get(message.id)?.onProgress(message.progress)
     else if (message.kind !== 'reply') this.onMessage(message)
@@ -134,6 +144,12 @@ export class AgentClient {
     this.socket.close()
   }
 }
+
+/** Connects to the control port of a running agent, at a URL such as `http://127.0.0.1:5550`. */
+export const connectAgent = (
+  url: string,
+  { token, signal }: { readonly token: string; readonly signal?: AbortSignal },
+): Promise<AgentClient> => AgentClient.open(new URL(url).origin.replace('http://', ''), token, signal)
 
 /** Returns the error for a failed connection, with the most likely fix. */
 const unreachableError = (address: string, secure: boolean): ExitError =>

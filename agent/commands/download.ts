@@ -24,7 +24,7 @@ import {
 } from './foreground.ts'
 import { formatProgressLine } from './format.ts'
 
-const MAX_OTHER_NAMES_SHOWN = 10
+const MAX_DETAIL_LINES = 10
 const TIMEOUT = durationBetween(1000, 20 * 86_400_000, '30s or 2h')
 
 export const newDownloadCommand = () =>
@@ -85,7 +85,7 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     torrent.removeAllListeners('progress')
     const selected = (await torrent.files()).filter(({ priority }) => priority !== 'skip')
     line.print(
-      ...selected.flatMap(formatOtherName).slice(0, MAX_OTHER_NAMES_SHOWN),
+      ...selected.flatMap(formatOtherName).slice(0, MAX_DETAIL_LINES),
       `Downloaded and verified ${formatCount(selected.length, 'file')} (${formatSize(sizeBytes)})`,
     )
     printResult(
@@ -122,7 +122,14 @@ function abortWhenStalled(torrent: Torrent, timeoutMs: number): AbortSignal {
     if (state === 'checking') return void timer.refresh()
     const problem = peers === 0 ? 'no peers' : `no data from ${formatCount(peers, 'peer')}`
     const advice = 'check that the sender is running and reachable, or raise --timeout'
-    controller.abort(new ExitError(`${problem} for ${formatMilliseconds(timeoutMs)}; ${advice}`, UNAVAILABLE))
+    const trackers = torrent.trackers.flatMap(({ url, problem }) =>
+      problem ? sanitizeForTerminal(`${url}: ${problem}`) : [],
+    )
+    const lines = [
+      `${problem} for ${formatMilliseconds(timeoutMs)}; ${advice}`,
+      ...trackers.slice(0, MAX_DETAIL_LINES),
+    ]
+    controller.abort(new ExitError(lines.join('\n'), UNAVAILABLE))
   }, timeoutMs).unref()
   torrent.on('progress', () => {
     if (last !== (last = advanceOf())) timer.refresh()

@@ -7,6 +7,8 @@ import { openLogger } from '@skep/runtime/log.ts'
 import { mergeLayers } from '@skep/runtime/options/layers.ts'
 import { optionKeys } from '@skep/runtime/options/options.ts'
 import type { PublishReport } from '@skep/wire/agent/control.ts'
+import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
+import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
 import { publishPath } from '../session/publish.ts'
 import type { Session } from '../session/session.ts'
 import { CommandError } from '../session/state/command-error.ts'
@@ -116,6 +118,15 @@ export class Agent implements AsyncDisposable {
         `cannot add ${found.name}: it runs in another directory; remove it first`,
       )
     await session.remove(elsewhere, false)
+    const urls = found.tiers.flat()
+    // The address policy blocks loopback. A plain announce does no harm there, unless a remote tracker of the
+    // same torrent redirects to another path on that port.
+    if (
+      urls.every(
+        (url) => shareableUrl(url) === url && scopeOfHost(hostPortOf(url)?.host ?? '') === 'loopback',
+      )
+    )
+      session.context.trackerClient.addToAllowlist(urls)
     const { infoHash } = await session.add(found, { folder, untilMetadata: select !== undefined })
     return new Torrent(session, infoHash, this.#closing.signal, { link: found.link, select })
   }

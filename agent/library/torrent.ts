@@ -3,7 +3,7 @@
 import { EventEmitter } from 'node:events'
 import { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { FileRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
 import type { Session } from '../session/session.ts'
 import { filePrioritiesFromMagnet, peersInMagnetLink } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
@@ -53,6 +53,11 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
 
   get status(): TorrentStatus {
     return this.#handle.toStatusRow()
+  }
+
+  /** The state of each tracker, with the error of its last announce. */
+  get trackers(): readonly TrackerRow[] {
+    return this.#handle.details(['trackers']).trackers!
   }
 
   /** Waits for the metadata, and returns the files. Those that are not selected have the priority `skip`. */

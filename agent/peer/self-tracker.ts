@@ -38,7 +38,11 @@ export function announceResponse(request: string, hasTorrent: HasTorrent): Buffe
   const infoHash = escaped.replace(/%([\da-f]{2})/gi, (_, hex) => String.fromCharCode(Number(`0x${hex}`)))
   const [, address = '', digits] = /^host: *([\d.]+):(\d+)\r$/im.exec(request) ?? []
   const port = Number(digits)
-  if (parseIPv4(address) === null || port > 0xffff || !hasTorrent(Buffer.from(infoHash, 'latin1')))
+  if (
+    parseIPv4(address) === null ||
+    !(port > 0 && port <= 0xffff) ||
+    !hasTorrent(Buffer.from(infoHash, 'latin1'))
+  )
     return httpResponse('404 Not Found')
   const reply = {
     kind: 'announce',

@@ -5,10 +5,9 @@ import { dirname, join } from 'node:path'
 import { NATIVE_PACKAGES } from '../bundle.ts'
 import { type Entry, fileEntriesAt, fileEntry, textEntry } from './archive.ts'
 import { BUNDLE_DIR, buildReleaseBundle, type ReleaseBundle } from './bundle.ts'
-import { ROOT } from './version.ts'
+import { LIBRARY_EXPORTS, libraryFiles } from './library.ts'
+import { MIN_NODE_MAJOR, ROOT } from './version.ts'
 
-/** The oldest major version of Node.js that runs the release. */
-const MIN_NODE_MAJOR = 26
 const LICENSE_FILE_PATTERN = /^(licen[sc]e|copying|notice)/i
 const NOTICES_INTRODUCTION = `Skep includes the following software. The source code of each package is published on npm under the name and
 version shown. The licenses of the web UI's libraries are in pwa/built/licenses*.txt. The packages in node_modules
@@ -40,14 +39,19 @@ await import('./${BUNDLE_DIR}/compile-cache.mjs')
 await (await import('./${BUNDLE_DIR}/main.mjs')).main()
 `
 
-function packageJson(version: string): string {
+/** `typePackages` is null for an installation without the library. */
+function packageJson(version: string, typePackages: readonly string[] | null = null): string {
   const { name, description, license } = readManifest(ROOT)
   const manifest = {
     ...{ name, version, description, license, type: 'module' },
     bin: { skep: 'skep.js' },
+    ...(typePackages && { exports: LIBRARY_EXPORTS }),
     engines: { node: `>=${MIN_NODE_MAJOR}` },
     dependencies: Object.fromEntries(
-      NATIVE_PACKAGES.map((one) => [one, readManifest(installedDirOf(one)).version]),
+      [...NATIVE_PACKAGES, ...(typePackages ?? [])].map((one) => [
+        one,
+        readManifest(installedDirOf(one)).version,
+      ]),
     ),
   }
   return `${JSON.stringify(manifest, null, 2)}\n`
@@ -98,6 +102,13 @@ export async function applicationFiles(version: string, bundle = bundleOfThisTre
     ...['LICENSE', 'README.md', 'CHANGELOG.md', ...dataPaths].flatMap((path) => fileEntriesAt(ROOT, path)),
     ...files,
   ]
+}
+
+/** Returns the files of the npm package: the application and the library. */
+export async function packageFiles(version: string): Promise<Entry[]> {
+  const { files, packages } = libraryFiles((await bundleOfThisTree()).libraryExports)
+  const application = (await applicationFiles(version)).filter(({ path }) => path !== 'package.json')
+  return [textEntry('package.json', packageJson(version, packages)), ...application, ...files]
 }
 
 /** Adds an installed package and its dependencies to `names`. Throws if a required one is not installed. */

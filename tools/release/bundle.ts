@@ -13,6 +13,7 @@ export const BUNDLE_DIR = 'bundle'
 /** The entry points by name. Each becomes `BUNDLE_DIR`/NAME.mjs. */
 const ENTRY_POINTS = {
   main: join(ROOT, 'main.ts'),
+  index: join(ROOT, 'index.ts'),
   'compile-cache': join(ROOT, 'lib/runtime/startup/compile-cache.ts'),
 }
 /** Matches a package that is loaded on demand. */
@@ -28,6 +29,8 @@ export type ReleaseBundle = {
   readonly files: readonly Entry[]
   /** The files and folders that the bundle reads at run time, relative to the root. */
   readonly dataPaths: readonly string[]
+  /** The names of the values that the library exports. */
+  readonly libraryExports: readonly string[]
   /** The paths of the third-party modules in the bundle, by the folder of their package. */
   readonly modulesByPackage: ReadonlyMap<string, readonly string[]>
 }
@@ -106,6 +109,7 @@ export async function buildReleaseBundle(...extraPlugins: Plugin[]): Promise<Rel
   return {
     files: chunks.map(({ fileName, code }) => textEntry(`${BUNDLE_DIR}/${fileName}`, code)),
     dataPaths: [...dataPaths].sort(),
+    libraryExports: chunks.find(({ fileName }) => fileName === 'index.mjs')!.exports,
     modulesByPackage: Map.groupBy(modules.sort(), (id) => PACKAGE_DIR_PATTERN.exec(id)![0]),
   }
 }

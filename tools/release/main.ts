@@ -5,7 +5,7 @@ import { createHash } from 'node:crypto'
 import { chmodSync, mkdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { applicationFiles, nodeFiles, standaloneFiles } from './application.ts'
+import { applicationFiles, nodeFiles, packageFiles, standaloneFiles } from './application.ts'
 import { type Entry, fileEntriesAt, inFolder, withParentFolders, writeTar } from './archive.ts'
 import { buildImage } from './image.ts'
 import { ROOT, VERSION } from './version.ts'
@@ -60,7 +60,7 @@ function writeFolder(folder: string, entries: readonly Entry[]): void {
 /** Each builder writes into `output`, and returns the names of the files to list in SHA256SUMS. */
 const BUILDERS: Readonly<Record<string, (output: string) => Promise<readonly string[]>>> = {
   async package(output) {
-    await writeTar(join(output, FILE_NAMES.package), inFolder('package', await applicationFiles(VERSION)))
+    await writeTar(join(output, FILE_NAMES.package), inFolder('package', await packageFiles(VERSION)))
     return [FILE_NAMES.package]
   },
   async archive(output) {

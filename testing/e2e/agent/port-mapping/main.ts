@@ -2,16 +2,17 @@
 // namespaces.
 
 import assert from 'node:assert/strict'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import type { AgentConfig } from '@skep/agent/startup/options.ts'
 import { startTestAgent } from '@skep/agent/test/running-agent.case.ts'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import { runIpCommand } from '@skep/testing/harness/network.ts'
-import { hasProgram, logTail } from '@skep/testing/harness/processes.ts'
+import { hasProgram, logTail, runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
 import { installMiniupnpd, type MiniupnpdOptions, startMiniupnpd } from '@skep/testing/harness/router.ts'
-import { runSkep } from '@skep/testing/harness/skep.ts'
+import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
 import { nameSubstringParser, print, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { httpGet, startTracker } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -225,6 +226,27 @@ const SCENARIOS: Readonly<Record<string, (f: Fixture) => Promise<void>>> = {
       assert.deepEqual(await listForwardingRules(f.network), [])
       await stop()
     }
+  },
+  async 'skep download on the Internet gets the link of skep share, unless it has --lan'(f) {
+    await f.startRouter('all')
+    const bytes = randomBytes(3_000_000)
+    writeFileSync(join(f.folder, 'file'), bytes)
+    for (const [flags, report, exitCode] of [
+      [['--lan'], /Devices on this network can download.*\nIt is not announced/, 69],
+      [[], /Everyone who has this link can download.\nIt is announced on the public DHT/, 0],
+    ] as const) {
+      const share = spawnProgram(skepCommand(['share', 'file', ...flags]), { cwd: f.folder })
+      f.cleanups.push(() => share.child.kill('SIGKILL'))
+      const args = ['download', await share.nextLine(), '-o', 'out', `--timeout=${exitCode === 0 ? 60 : 2}s`]
+      const download = skepCommand(args, { commandPrefix: f.network.internet })
+      const { code, err } = await runProgram(download, { cwd: f.folder })
+      assert.equal(code, exitCode, err)
+      assert.equal((await listForwardingRules(f.network)).length, exitCode === 0 ? 2 : 0)
+      share.child.kill('SIGINT')
+      assert.match((await share.ended).err, report)
+    }
+    assert.ok(readFileSync(join(f.folder, 'out/file')).equals(bytes))
+    assert.deepEqual(await listForwardingRules(f.network), [])
   },
   ...SCRIPTED_SCENARIOS,
 }

@@ -1,7 +1,8 @@
-// Fuzz targets for blocklists, the datagrams that a SOCKS5 proxy relays, and port mapping responses.
+// Fuzz targets for blocklists, announces on the peer port, relayed SOCKS5 datagrams and port mapping responses.
 
 import { Blocklist } from '@skep/agent/network/blocklist.ts'
 import { decodeUdpFrame } from '@skep/agent/network/socks.ts'
+import { announceResponse } from '@skep/agent/peer/self-tracker.ts'
 import { decodePcpResponse, encodeNatPmpMap, encodePcpMap } from '@skep/wire/net/pcp.ts'
 import {
   decodeConnectionServices,
@@ -9,10 +10,14 @@ import {
   elementNumber,
   encodeSoapRequest,
 } from '@skep/wire/net/upnp.ts'
+import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { mutateBytes } from './mutate.ts'
 import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const BLOCKLIST = Buffer.from('# list\n10.0.0.0/8\nA: b-c:001.002.003.004-1.2.3.9\nfd00::/8\n::1-::2\n')
+const ANNOUNCE_REQUEST = Buffer.from(
+  'GET /announce?port=1&info_hash=%ab%CDef HTTP/1.1\r\nHost: 10.0.0.1:6881\r\n\r\n',
+)
 /** Relayed datagrams from an IPv4 address, a host name and an IPv6 address. */
 const UDP_FRAMES = [
   '000000010a0000011ae1aabb',
@@ -27,6 +32,14 @@ export const networkTargets = (): FuzzTarget[] => [
     const blocklist = new Blocklist(text)
     if (text.split('\n').includes('10.0.0.0/8') && !blocklist.contains('10.1.2.3'))
       throw new Error('another line has hidden a valid one')
+  }),
+  defineTarget('announces on the peer port', (random, keep) => {
+    const request = Buffer.from(mutateBytes(random, ANNOUNCE_REQUEST, 300)).toString('latin1')
+    keep(request)
+    const response = announceResponse(request, () => true)
+    const body = response.subarray(response.indexOf('\r\n\r\n') + 4)
+    if (body.length > 0 && strictAnnounceReply(body).kind !== 'announce')
+      throw new Error('the response is invalid')
   }),
   defineTarget('SOCKS5 datagrams', (random, keep) => {
     const frame = Buffer.from(mutateBytes(random, random.pick(UDP_FRAMES), 300))

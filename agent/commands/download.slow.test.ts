@@ -1,0 +1,107 @@
+// Tests `skep share` and `skep download` as processes on loopback. `npm run e2e -- share` has the other clients.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { freePort } from '@skep/testing/harness/ports.ts'
+import { spawnProgram } from '@skep/testing/harness/processes.ts'
+import { skepCommand } from '@skep/testing/harness/skep.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
+
+const FILES = { 'a.bin': randomBytes(6_000_000), 'b.jpg': randomBytes(300_000) }
+const cwd = mkdtempSync(join(tmpdir(), 'skep-download-'))
+const env = bareEnvironment({ SKEP_AGENT_LISTEN_HOST: '127.0.0.1', SKEP_AGENT_LSD: 'off' })
+const skep = (...args: string[]) => spawnProgram(skepCommand([...args, '--lan']), { cwd, env })
+const listFiles = (dir: string): string[] =>
+  readdirSync(join(cwd, dir), { recursive: true, encoding: 'utf8' }).sort()
+
+mkdirSync(join(cwd, 'photos'))
+for (const [name, bytes] of Object.entries({ ...FILES, '.hidden': 'x' }))
+  writeFileSync(join(cwd, 'photos', name), bytes)
+const share = skep('share', 'photos')
+const link = await share.nextLine()
+after(async () => {
+  share.child.kill('SIGINT')
+  const { code, out, err } = await share.ended
+  rmSync(cwd, { recursive: true })
+  assert.deepEqual([code, out], [0, `${link}\n`])
+  assert.match(
+    err,
+    /on this machine can download.*\nIt is not announced on the public DHT.\nSkipped .*: \.hidden/,
+  )
+})
+
+function assertOnlyData(dir: string): void {
+  assert.deepEqual(listFiles(dir), ['photos', 'photos/a.bin', 'photos/b.jpg'])
+  for (const [name, bytes] of Object.entries(FILES))
+    assert.ok(readFileSync(join(cwd, dir, 'photos', name)).equals(bytes))
+}
+
+test('lists and selects files, and prints the result as JSON', async () => {
+  assert.equal(
+    (await skep('download', link, '--list').ended).out,
+    '0  5.7 MiB    a.bin\n1  293.0 KiB  b.jpg\n',
+  )
+  const { out } = await skep('download', link, '-o', 'some', '--select', '*.jpg', '--json').ended
+  assert.deepEqual(JSON.parse(out).files, [{ file: 1, path: 'b.jpg', sizeBytes: 300_000 }])
+  assert.deepEqual(listFiles('some'), ['photos', 'photos/b.jpg'])
+})
+
+for (const [signal, exitCode] of [
+  ['SIGINT', 130],
+  ['SIGKILL', 137],
+] as const)
+  test(`resumes after ${signal}, and leaves only the data`, async () => {
+    const first = skep('download', link, '-o', signal, '--max-down', '200KB')
+    await first.waitFor('progress', () => /downloading (?!0\.0)/.exec(first.text()) ?? undefined)
+    assert.equal((await skep('download', link, '-o', signal).ended).code, 74)
+    first.child.kill(signal)
+    assert.equal((await first.ended).code, exitCode)
+    const { code, out } = await skep('download', link, '-o', signal).ended
+    assert.deepEqual([code, out], [0, `${join(cwd, signal, 'photos')}\n`])
+    assertOnlyData(signal)
+  })
+
+test('--seed serves the download until it is stopped', async () => {
+  const port = String(await freePort())
+  const seeder = skep('download', link, '-o', 'seeded', '--seed', '--listen-port', port)
+  await seeder.nextLine()
+  const direct = `${link.split('&')[0]}&x.pe=127.0.0.1:${port}`
+  assert.equal((await skep('download', direct, '-o', 'second').ended).code, 0)
+  seeder.child.kill('SIGINT')
+  assert.equal((await seeder.ended).code, 0)
+  for (const dir of ['seeded', 'second']) assertOnlyData(dir)
+})
+
+test('takes a .torrent file or its URL', async () => {
+  const path = join(cwd, 'one.torrent')
+  writeFileSync(
+    path,
+    encode({ info: { length: 1, name: 'one', 'piece length': 16_384, pieces: new Uint8Array(20) } }),
+  )
+  await using server = createServer((_, response) => response.end(readFileSync(path)))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  for (const source of [path, `http://127.0.0.1:${(server.address() as { port: number }).port}/a.torrent`])
+    assert.match((await skep('download', source, '--list').ended).out, /^0 +1 B +one\n$/)
+})
+
+for (const [args, exitCode, message] of [
+  [['share', 'missing'], 66, /missing: no such file or directory/],
+  [['download', 'missing.torrent'], 66, /missing.torrent: no such file or directory/],
+  [['download', 'magnet:?xt=1'], 64, /invalid magnet link/],
+  [['download', 'photos'], 64, /photos is not a .torrent file; to share it, use skep share/],
+  [['download', link, '-o', 'empty', '--select', '*.png'], 64, /--select \*.png: no file matches/],
+  [['download', 'ab'.repeat(20), '-o', 'empty', '--timeout', '1s'], 69, /no peers for 1s/],
+] as const)
+  test(`exits with ${exitCode} and says "${message.source}"`, async () => {
+    const { code, out, err } = await skep(...args).ended
+    assert.match(err, message)
+    assert.deepEqual([code, out], [exitCode, ''])
+    if (args.length > 2) assert.deepEqual(listFiles('empty'), [])
+  })

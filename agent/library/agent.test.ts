@@ -1,0 +1,163 @@
+// Tests the library's `Agent` with real sockets on loopback.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { cpSync, globSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { type TestContext, test } from 'node:test'
+import { until } from '@skep/testing/harness/wait.ts'
+import { decodeAnnounceReply, percentEncode } from '@skep/wire/tracker/http-tracker.ts'
+import { requireMagnet } from '../session/sources.ts'
+import { makeTempDir } from '../test/running-agent.case.ts'
+import { Agent, type AgentOptions } from './agent.ts'
+
+const LOCAL = { listenHost: '127.0.0.1', dht: 'off', lsd: false, portMapping: false } as const
+// Some file systems reject a colon, which makes the agent probe for their rules when it downloads.
+const FILES = { 'a.bin': randomBytes(700_000), 'sub/b: c.bin': randomBytes(900_000) }
+const UNKNOWN_LINK = `magnet:?xt=urn:btih:${'ab'.repeat(20)}`
+
+const startAgent = (options: AgentOptions = {}): Promise<Agent> => Agent.start({ ...LOCAL, ...options })
+
+async function makeFiles(t: TestContext): Promise<{ base: string; album: string; dir: string }> {
+  const base = await makeTempDir(t)
+  const album = join(base, 'source/album')
+  mkdirSync(join(album, 'sub'), { recursive: true })
+  for (const [path, bytes] of Object.entries({ ...FILES, '.hidden': 'x' }))
+    writeFileSync(join(album, path), bytes)
+  return { base, album, dir: join(base, 'out') }
+}
+
+const listFiles = (cwd: string): string[] => readdirSync(cwd, { recursive: true, encoding: 'utf8' }).sort()
+
+test('shares a directory without writing beside it, and downloads it with progress events', async (t) => {
+  const { base, album, dir } = await makeFiles(t)
+  const changeTimes = () =>
+    globSync(['source', 'source/**'], { cwd: base }).map(
+      (path) => statSync(join(base, path), { bigint: true }).ctimeNs,
+    )
+  const before = changeTimes()
+  await using sender = await startAgent()
+  await using receiver = await startAgent({ maxDown: 2_000_000 })
+  const { magnet, torrent: _, ...report } = await sender.share(album)
+  assert.deepEqual(report, { audience: 'machine', dht: false, skipped: ['.hidden'], skippedCount: 1 })
+  const torrent = await receiver.add(magnet, { dir })
+  const [{ path, progress }, [event]] = await Promise.all([torrent.done(), once(torrent, 'progress')])
+  assert.deepEqual([path, progress, event.name], [join(dir, 'album'), 1, 'album'])
+  for (const [name, bytes] of Object.entries(FILES)) assert.ok(readFileSync(join(path!, name)).equals(bytes))
+  assert.deepEqual(changeTimes(), before)
+})
+
+test('downloads only the selected files, and nothing if none is selected', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  const { magnet } = await sender.share(album)
+  const listed = await receiver.add(magnet, { dir, select: () => false })
+  assert.deepEqual(
+    (await listed.files()).map(({ path }) => path),
+    Object.keys(FILES),
+  )
+  assert.deepEqual(listFiles(dir), [])
+  const torrent = await receiver.add(magnet, { dir, select: ({ path }) => path === 'a.bin' })
+  await torrent.done()
+  await torrent.remove()
+  assert.deepEqual(listFiles(dir), ['album', 'album/a.bin'])
+  await assert.rejects(torrent.done(), /album was removed/)
+})
+
+test('streams a file or a range of it while it downloads', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  const torrent = await receiver.add((await sender.share(album)).magnet, { dir })
+  const [range, whole] = await Promise.all([
+    buffer(torrent.stream('sub/b: c.bin', { start: 500_000, end: 600_000 })),
+    buffer(torrent.stream('a.bin')),
+  ])
+  assert.ok(range.equals(FILES['sub/b: c.bin'].subarray(500_000, 600_001)) && whole.equals(FILES['a.bin']))
+  await assert.rejects(buffer(torrent.stream('missing')), /album has no file missing/)
+})
+
+test('a signal or close ends every call that waits', async (t) => {
+  const agent = await startAgent()
+  const torrent = await agent.add(UNKNOWN_LINK, { dir: await makeTempDir(t) })
+  const signal = AbortSignal.timeout(1)
+  await assert.rejects(buffer(torrent.stream('a', { signal })), { name: 'AbortError' })
+  await assert.rejects(torrent.done({ signal }), { name: 'TimeoutError' })
+  const waits = [torrent.done(), torrent.files(), buffer(torrent.stream('a'))]
+  await Promise.all([
+    agent.close(),
+    agent.close(),
+    ...waits.map((wait) => assert.rejects(wait, /agent is closed/)),
+  ])
+  await assert.rejects(agent.add(UNKNOWN_LINK), /agent is closed/)
+})
+
+test('a saved torrent continues only when it is added again, and only in the given directory', async (t) => {
+  const { base, album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  const { magnet } = await sender.share(album)
+  const dataDir = join(base, 'state')
+  {
+    await using receiver = await startAgent({ dataDir })
+    await (await receiver.add(magnet, { dir, select: ({ file }) => file === 0 })).done()
+    await assert.rejects(receiver.add(magnet, { dir: join(base, 'copy') }), /runs in another directory/)
+    await assert.rejects(startAgent({ dataDir }), /in use by another agent/)
+  }
+  cpSync(dir, join(base, 'copy'), { recursive: true })
+  const before = listFiles(join(dir, 'album'))
+  await using receiver = await startAgent({ dataDir })
+  const { path } = await (await receiver.add(magnet, { dir: join(base, 'copy') })).done()
+  assert.ok(readFileSync(join(path!, 'sub/b: c.bin')).equals(FILES['sub/b: c.bin']))
+  assert.deepEqual(listFiles(join(dir, 'album')), before)
+})
+
+test('rejects invalid options, sources and paths', async (t) => {
+  const { album } = await makeFiles(t)
+  await assert.rejects(startAgent({ listenPort: 70_000 }), /listen-port is 70000/)
+  await using agent = await startAgent()
+  await assert.rejects(agent.add('magnet:?xt=1'), { code: 'malformed' })
+  await assert.rejects(agent.add(album), /is not a .torrent file/)
+  await assert.rejects(agent.add(join(album, 'none')), { code: 'ENOENT' })
+  await assert.rejects(agent.share(join(album, 'none')), { code: 'ENOENT' })
+})
+
+test("the peer port is the link's tracker, unless another tracker is given", async (t) => {
+  const { album } = await makeFiles(t)
+  await using agent = await startAgent()
+  const { trackers, peers, infoHashV1 } = requireMagnet((await agent.share(album)).magnet)
+  const announce = (hash: Uint8Array) => fetch(`${trackers[0]}?port=1&info_hash=${percentEncode(hash)}`)
+  const reply = decodeAnnounceReply(await (await announce(infoHashV1!)).bytes())
+  assert.deepEqual(reply.kind === 'announce' && reply.peers, peers)
+  assert.equal((await announce(new Uint8Array(20))).status, 404)
+
+  await using other = await startAgent({ trackers: ['http://127.0.0.1:1/announce'] })
+  const link = requireMagnet((await other.share(album)).magnet)
+  assert.deepEqual(link.trackers, ['http://127.0.0.1:1/announce'])
+})
+
+test('a link behind a proxy does not name this machine', async (t) => {
+  await using agent = await startAgent({ proxy: 'socks5://127.0.0.1:1' })
+  const { trackers, peers } = requireMagnet((await agent.share((await makeFiles(t)).album)).magnet)
+  assert.deepEqual([trackers, peers], [[], []])
+})
+
+test('announces to a tracker on loopback only at the usual path', async (t) => {
+  const paths: string[] = []
+  await using server = createServer(({ url }, response) => {
+    paths.push(url!.split('?')[0]!)
+    response.end('d8:intervali60e5:peers0:e')
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const origin = `http://127.0.0.1:${(server.address() as { port: number }).port}`
+  const dir = await makeTempDir(t)
+  await using agent = await startAgent()
+  const other = await agent.add(`${UNKNOWN_LINK}&tr=${origin}/admin`, { dir })
+  assert.match(await until('an error', 30_000, () => other.trackers[0]?.problem ?? undefined), /loopback/)
+  await other.remove()
+  await agent.add(`${UNKNOWN_LINK}&tr=${origin}/announce`, { dir })
+  assert.equal(await until('an announce', 30_000, () => paths[0]), '/announce')
+})

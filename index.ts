@@ -1,0 +1,11 @@
+// The library that `import 'skep'` loads (docs/reference/library.md). Importing it has no side effects.
+
+export { type AgentClient, connectAgent } from './agent/commands/connection.ts'
+export {
+  type AddOptions,
+  Agent,
+  type AgentOptions,
+  type Share,
+  type ShareOptions,
+} from './agent/library/agent.ts'
+export type { Torrent, TorrentFile, TorrentStatus } from './agent/library/torrent.ts'
