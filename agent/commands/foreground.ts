@@ -43,7 +43,7 @@ export const addNetworkFlags = (command: Command): Command =>
     .option('--proxy <url>', 'SOCKS5 proxy for all traffic.')
 
 /** Returns the agent's options. A VPN or proxy that is set for `skep agent` in the environment applies too. */
-export function agentOptionsOf(command: Command): AgentOptions & { trackers: readonly string[] } {
+export function agentOptionsOf(command: Command): AgentOptions {
   const { config } = resolveConfig(command, AGENT_OPTION_TABLE, process.env)
   const { maxDown, maxUp, bindInterface, proxy, listenHost, trackers, dht, lsd, portMapping } = config
   const { lan, listenPort } = command.opts()

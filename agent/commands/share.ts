@@ -1,13 +1,19 @@
 // `skep share`: prints the magnet link of a file or directory, and seeds it in the foreground.
 
 import { newCommand } from '@skep/runtime/command.ts'
+import { runningTrackerAnnounceUrls } from '@skep/runtime/instances.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { formatSize } from '@skep/wire/format.ts'
-import { Agent } from '../library/agent.ts'
+import { Agent, type AgentOptions } from '../library/agent.ts'
+import { scopeOfHost } from '../network/address-policy.ts'
+import { trackerHostsOf } from '../session/publish.ts'
 import { addNetworkFlags, agentOptionsOf, runInForeground, seedUntilStopped } from './foreground.ts'
 import { formatPercent } from './format.ts'
 import { renderQrCodeLines } from './pair.ts'
 import { formatPublishReport } from './reachability.ts'
+
+/** Limits the size of the QR code. */
+const MAX_LOCAL_TRACKERS = 4
 
 export const newShareCommand = () =>
   addNetworkFlags(
@@ -24,8 +30,9 @@ export const newShareCommand = () =>
 export async function shareCommand(args: string[]): Promise<number> {
   const command = newShareCommand().parse(args, { from: 'user' })
   const options = agentOptionsOf(command)
+  const { lan = false, json } = command.opts()
   return await runInForeground(command, async (line, signal) => {
-    await using agent = await Agent.start(options)
+    await using agent = await Agent.start({ ...options, trackers: trackersOf(options, lan) })
     const onProgress = (fraction: number): void => line.show(`Hashing: ${formatPercent(fraction)}`)
     const { torrent, ...share } = await agent.share(command.args[0]!, { onProgress, signal })
     const { infoHash, name, sizeBytes } = torrent.status
@@ -34,7 +41,7 @@ export async function shareCommand(args: string[]): Promise<number> {
       `Sharing ${sanitizeForTerminal(name)} (${formatSize(sizeBytes)})`,
       ...formatPublishReport(share),
     )
-    if (command.opts().json) stdout.write(`${JSON.stringify({ infoHash, name, sizeBytes, ...share })}\n`)
+    if (json) stdout.write(`${JSON.stringify({ infoHash, name, sizeBytes, ...share })}\n`)
     else if (!stdout.isTTY) stdout.write(`${share.magnet}\n`)
     else {
       const qrCode = renderQrCodeLines(share.magnet, stdout.hasColors())
@@ -44,4 +51,12 @@ export async function shareCommand(args: string[]): Promise<number> {
     }
     await seedUntilStopped(torrent, line, signal)
   })
+}
+
+/** Returns the given trackers, or else those of the running Skep, whose addresses a VPN or proxy must hide. */
+function trackersOf({ trackers = [], bindInterface, proxy }: AgentOptions, lan: boolean): readonly string[] {
+  if (trackers.length > 0 || bindInterface || proxy) return trackers
+  return runningTrackerAnnounceUrls()
+    .filter((url) => !(lan && trackerHostsOf([url]).some((host) => scopeOfHost(host) === 'global')))
+    .slice(0, MAX_LOCAL_TRACKERS)
 }

@@ -20,7 +20,7 @@ const CLIENT_NAMES = ['libtorrent', 'transmission', 'aria2']
 async function testShare(suite: Suite): Promise<void> {
   const { folder } = suite
   const [sender, ...hosts] = await buildNetwork(['sender', 'skep', 'full disk', ...CLIENT_NAMES])
-  const env = bareEnvironment({ HOME: folder })
+  const env = bareEnvironment({ XDG_STATE_HOME: join(folder, 'state') })
   const skep = (host: Host, ...args: string[]): WatchedProcess =>
     spawnProgram(skepCommand(args, { commandPrefix: host.enter }), { cwd: folder, env })
   mkdirSync(join(folder, 'photos/2026'), { recursive: true })
@@ -53,7 +53,7 @@ async function testShare(suite: Suite): Promise<void> {
 
   const share = skep(sender!, 'share', 'photos')
   const link = await share.nextLine()
-  print(`${share.text()}`)
+  print(share.text())
   await downloadWithEachClient('alone', link)
   await suite.scenario(
     'a full disk ends the download with 75, and it resumes when there is space',
@@ -73,6 +73,19 @@ async function testShare(suite: Suite): Promise<void> {
   )
   share.child.kill('SIGINT')
   assert.equal((await share.ended).code, 0)
+
+  const tracker = skep(sender!, 'start')
+  await tracker.waitFor('its announce URLs', () => /udp:\/\//.exec(tracker.text()) ?? undefined)
+  const secondLink = await skep(sender!, 'share', 'photos').nextLine()
+  await suite.scenario('the link names only the running tracker', async () => {
+    const urls = new URLSearchParams(secondLink).getAll('tr')
+    assert.ok(urls.includes(`udp://${sender!.address4}:6969/announce`), secondLink)
+    assert.ok(
+      urls.every((url) => /:(6969|8168)\//.test(url)),
+      secondLink,
+    )
+  })
+  await downloadWithEachClient('beside-a-tracker', secondLink)
 }
 
 await runSuite(
