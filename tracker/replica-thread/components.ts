@@ -159,7 +159,7 @@ export async function createComponents(
     webSocketRelay,
     membershipController: createMembershipController(parts),
     /** Null for a standalone replica. */
-    shardNetwork: createShardNetwork(opened, swarmTable, executorRings),
+    shardNetwork: createShardNetwork(opened, swarmTable, executorRings, () => member.replica.appliedIndex),
     /** Returns true once the bootstrap entry has been applied. */
     isBootstrapped,
   }
@@ -216,12 +216,14 @@ const createShardNetwork = (
   { options, network }: ReplicaStartupResources,
   store: Store,
   rings: FrontEndRingBuffers,
+  appliedIndex: () => number,
 ): ShardNetwork | null =>
   network === null || options.shardFrontEnds === undefined
     ? null
     : new ShardNetwork({
         ...options.shardFrontEnds,
         store,
+        appliedIndex,
         rings,
         servingState: new SharedReplicaState(options.servingStateBuffer),
         transport: network.transport,

@@ -24,7 +24,19 @@ export function shardLinkTarget(): FuzzTarget {
   return defineTarget('shard links', (random, keep) => {
     fixture.announce(1)
     const request = fixture.forward()[0]!.requests[0]!
-    const response = [10, request[REQUEST_ID]!, request[REQUEST_ATTEMPT]!, random.below(10), 0, 0, 0, 1, 0, 0]
+    const response = [
+      11,
+      request[REQUEST_ID]!,
+      request[REQUEST_ATTEMPT]!,
+      random.below(10),
+      0,
+      0,
+      0,
+      1,
+      0,
+      1,
+      0,
+    ]
     const address = new Int32Array(new TextEncoder().encode('{"target":1,"service":"abc"}').buffer)
     const frames = [
       [REQUESTS, ...request],

@@ -34,6 +34,8 @@ export type ExecutorOptions = {
   readonly store: Store
   readonly routes: Pick<ShardRoutes, 'slotOf' | 'ownerOf' | 'serves' | 'countRequest'>
   readonly servingState: SharedReplicaState
+  /** The index of the last log entry that `store` reflects. */
+  readonly appliedIndex: () => number
   readonly rings: FrontEndRingBuffers
   readonly requestTimeoutMs: number
   /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
@@ -92,8 +94,10 @@ export class Executor {
       const slot = routes.slotOf(words, at + CHANGE_INFO_HASH_OFFSET)
       // The client of an expired request may have announced again elsewhere, which this one would undo.
       const isExpired = ((words[at + records.REQUEST_DEADLINE]! - nowMs) | 0) < 0
+      const minIndex = words[at + records.REQUEST_MIN_INDEX]!
+      const isBehind = minIndex !== 0 && ((this.options.appliedIndex() - minIndex) | 0) < 0
       if (isExpired) this.finishResponse(records.STATUS_UNKNOWN)
-      else if (!hasLease || !routes.serves(slot))
+      else if (!hasLease || isBehind || !routes.serves(slot))
         this.finishResponse(records.STATUS_MOVED, routes.ownerOf(slot))
       else if ((words[at + records.REQUEST_OPTIONS]! & records.SCRAPE_FLAG) === 0)
         this.announce(words, at, slot, sink, nowMs)
@@ -267,6 +271,7 @@ export class Executor {
     output[outputOffset + records.RESPONSE_COMPLETED] = announcer.completed
     output[outputOffset + records.RESPONSE_DETAIL] = detail
     output[outputOffset + records.RESPONSE_PEER_COUNTS] = peerCounts
+    output[outputOffset + records.RESPONSE_APPLIED_INDEX] = this.options.appliedIndex()
     this.outputOffset += RESPONSE_HEADER_WORDS + bodyWords
   }
 

@@ -66,14 +66,21 @@ export class ForwarderFixture {
   }
 
   /** Returns an executor that holds a lease and serves every slot of `table`. */
-  createExecutor(): Executor {
+  createExecutor(appliedIndex = () => 1): Executor {
     const { store } = this.table
     const servingState = new SharedReplicaState(allocateSharedStateBuffer())
     servingState.setState(SERVING)
     servingState.setLeaseUntil(Number.POSITIVE_INFINITY)
     const rings = allocateFrontEndRings(64, 64)
     const limits = { requestTimeoutMs: TIMEOUT_MS, floodThreshold: 1000, seed: 1 }
-    return new Executor({ store, routes: new ShardRoutes(store), servingState, rings, ...limits })
+    return new Executor({
+      store,
+      routes: new ShardRoutes(store),
+      servingState,
+      appliedIndex,
+      rings,
+      ...limits,
+    })
   }
 
   /** Advances the time, runs the forwarder, and returns the batches that it sent. */

@@ -176,3 +176,27 @@ test('the owning shard rejects a scrape whose passkey it has revoked or requires
   apply.apply(revokeCredentialEntry(passkey))
   assert.equal(scrape(number), STATUS_UNAUTHORIZED)
 })
+
+for (const index of [100, 2 ** 31, 2 ** 32 + 5])
+  test(`a new recipient serves requests only once it has caught up with the previous one, at index ${index}`, () => {
+    const f = new ForwarderFixture()
+    const executeAt = (appliedIndex: number, afterMs: number): number[] => {
+      const executor = f.createExecutor(() => appliedIndex)
+      for (const request of f.forward(afterMs).flatMap(({ requests }) => requests)) {
+        const sink = (words: Int32Array, count: number) =>
+          f.forwarder.receiveResponses(words, 0, count, f.nowMs)
+        executor.execute(request, 0, request.length, sink, f.nowMs + CLOCK_OFFSET_MS)
+      }
+      return f.takeResponses().map(([, status]) => status)
+    }
+    f.announce(0)
+    assert.deepEqual(executeAt(index, 0), [STATUS_OK])
+    f.announce(0)
+    assert.deepEqual(executeAt(index - 10, 0), [])
+    assert.deepEqual(executeAt(index - 1, 100), [])
+    assert.deepEqual(executeAt(index, 100), [STATUS_OK])
+
+    f.forward(5000)
+    f.announce(0)
+    assert.deepEqual(executeAt(index - 10, 0), [STATUS_OK], 'a shard with a shorter log serves again')
+  })

@@ -5,6 +5,9 @@
 // recipient responds `moved`, the request is retried once at the owner that it names. Otherwise the request
 // is parked here until its deadline and routed again at growing intervals. That covers a frozen slot, an
 // election and a lost link.
+//
+// A request names the highest log index that its shard has reported. A recipient that has not applied it yet
+// responds `moved`, so responses do not go back in time when the recipient changes.
 
 import { writeSync } from 'node:fs'
 import { CHANGE_INFO_HASH_OFFSET } from '../../swarm/table/change.ts'
@@ -24,18 +27,23 @@ const { STATUS_MOVED, STATUS_MOVED_AFTER_COMMIT, STATUS_UNAVAILABLE, STATUS_UNKN
 
 // The forwarder's words of an entry, after those of the front end.
 /** The number of the link on which the request is in flight, or 0. */
-const LINK_NUMBER = 30
+const LINK_NUMBER = 31
 /** The shard to which the request was last sent. */
-const ADDRESSED_SHARD = 31
-const FLAGS = 32
-const FIRST_SEEN_MS = 33
-const RETRY_AT_MS = 34
+const ADDRESSED_SHARD = 32
+const FLAGS = 33
+const FIRST_SEEN_MS = 34
+const RETRY_AT_MS = 35
 
 const FOLLOWED_MOVED_FLAG = 1
 const MAY_HAVE_BEEN_APPLIED_FLAG = 2
 
 const MIN_PARK_MS = 2
 const MAX_PARK_MS = 100
+/**
+ * How long a reported log index is required. It is longer than a lease, after which every serving replica has
+ * applied it. The limit lets a shard serve again whose log was replaced by a shorter one.
+ */
+const MIN_INDEX_LIFETIME_MS = 5000
 const MAX_BATCH_REQUESTS = 1024
 /** A larger batch counts as several when the caller decides how long to pause. */
 const SMALL_BATCH_REQUESTS = 128
@@ -96,6 +104,7 @@ export class Forwarder {
   /** The IDs of the requests to send with the next batch. */
   private readonly unsentIdsByShard = new Map<number, number[]>()
   private parkedIds: number[] = []
+  private readonly highestIndexByShard = new Map<number, { index: number; reportedAtMs: number }>()
   private readonly batch = new Int32Array(MAX_BATCH_REQUESTS * REQUEST_WORDS)
   private readonly failure = new Int32Array(RESPONSE_HEADER_WORDS)
 
@@ -159,18 +168,37 @@ export class Forwarder {
       const recipients = this.options.recipientsOf(shard, nowMs)
       if (recipients.length > 0)
         batchCount += Math.max(recipients.length, Math.ceil(ids.length / SMALL_BATCH_REQUESTS))
-      if (recipients.length <= 1) this.sendTo(recipients[0] ?? null, shard, ids, nowMs)
+      if (recipients.length <= 1)
+        this.sendTo(recipients[0] ?? null, shard, ids, this.minIndexOf(shard, nowMs), nowMs)
       else {
+        // These recipients would constantly wait for each other's index. Each client keeps to one instead.
         const recipientOf = (id: number): Recipient =>
           recipients[this.queueOf(id).entries[entryOffsetOf(id) + ENTRY_CLIENT_HASH]! % recipients.length]!
         for (const [recipient, part] of Map.groupBy(ids, recipientOf))
-          this.sendTo(recipient, shard, part, nowMs)
+          this.sendTo(recipient, shard, part, 0, nowMs)
       }
     }
     return batchCount
   }
 
-  private sendTo(recipient: Recipient | null, shard: number, ids: readonly number[], nowMs: number): void {
+  private minIndexOf(shard: number, nowMs: number): number {
+    const highest = this.highestIndexByShard.get(shard)
+    return highest !== undefined && nowMs - highest.reportedAtMs < MIN_INDEX_LIFETIME_MS ? highest.index : 0
+  }
+
+  private recordAppliedIndex(shard: number, index: number, nowMs: number): void {
+    const minIndex = this.minIndexOf(shard, nowMs)
+    if (minIndex === 0 || ((index - minIndex) | 0) > 0)
+      this.highestIndexByShard.set(shard, { index, reportedAtMs: nowMs })
+  }
+
+  private sendTo(
+    recipient: Recipient | null,
+    shard: number,
+    ids: readonly number[],
+    minIndex: number,
+    nowMs: number,
+  ): void {
     const { batch } = this
     let words = 0
     for (let n = 0; n < ids.length; n++) {
@@ -187,6 +215,7 @@ export class Forwarder {
         entries[at + ADDRESSED_SHARD] = shard
         for (let i = 0; i < REQUEST_WORDS; i++) batch[words + i] = entries[at + i]!
         batch[words + REQUEST_DEADLINE]! += recipient.clockOffsetMs
+        batch[words + records.REQUEST_MIN_INDEX] = minIndex
         words += REQUEST_WORDS
       }
       if (words === 0 || (words < batch.length && n < ids.length - 1)) continue
@@ -213,6 +242,11 @@ export class Forwarder {
         entries[entry + LINK_NUMBER] !== 0 &&
         entries[entry + REQUEST_ATTEMPT] === words[at + RESPONSE_ATTEMPT]
       if (!isAwaited) continue
+      this.recordAppliedIndex(
+        entries[entry + ADDRESSED_SHARD]!,
+        words[at + records.RESPONSE_APPLIED_INDEX]!,
+        nowMs,
+      )
       const status = words[at + RESPONSE_STATUS]!
       if (status === STATUS_MOVED_AFTER_COMMIT) entries[entry + FLAGS]! |= MAY_HAVE_BEEN_APPLIED_FLAG
       if (status === STATUS_MOVED || status === STATUS_MOVED_AFTER_COMMIT) {

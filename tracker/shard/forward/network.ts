@@ -40,6 +40,7 @@ export type ShardFrontEnds = {
 export type ShardNetworkOptions = ShardFrontEnds & {
   readonly store: Store
   readonly servingState: SharedReplicaState
+  readonly appliedIndex: () => number
   /** The rings through which the executor's changes enter the log. */
   readonly rings: FrontEndRingBuffers
   readonly transport: Pick<TcpTransport, 'tryTakeOver'>

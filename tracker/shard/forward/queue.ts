@@ -24,9 +24,9 @@ export const QUEUE_ENTRIES = 1 << 15
 /** An entry is a request (records.ts) followed by the two words below and the forwarder's state for it. */
 export const ENTRY_WORDS = 36
 /** The shard that owned the torrent when the request was queued. The request uses that shard's share. */
-export const ENTRY_SHARD = 28
+export const ENTRY_SHARD = 29
 /** A 16-bit hash of the client's IPv4 address or IPv6 /64. */
-export const ENTRY_CLIENT_HASH = 29
+export const ENTRY_CLIENT_HASH = 30
 const CLIENT_HASH_MASK = 0xffff
 const MAX_CLIENT_ENTRIES_PER_FREE_ENTRY = 3
 const RESPONSE_RING_WORDS = 1 << 20

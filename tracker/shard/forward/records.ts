@@ -8,6 +8,7 @@
 //   25    deadline on the recipient's monotonic clock, in milliseconds modulo 2^32
 //   26    request ID, which the response repeats
 //   27    attempt number, which the response repeats
+//   28    log index that the recipient must have applied, modulo 2^32, or 0 for any
 //
 // Response:
 //   0     length in words, including this header
@@ -16,7 +17,8 @@
 //   4-6   seeders, leechers and completed downloads
 //   7     depends on the status: see below
 //   8     number of IPv4 peers (bits 0-15) and of IPv6 peers (bits 16-31)
-//   9-    the peers in compact form (BEP 23, BEP 7), padded to a word, then their peer IDs if requested
+//   9     log index that the sender has applied, modulo 2^32
+//   10-   the peers in compact form (BEP 23, BEP 7), padded to a word, then their peer IDs if requested
 
 import { WORDS_PER_CHANGE_RECORD } from '../../threads/ring.ts'
 
@@ -24,7 +26,8 @@ export const REQUEST_OPTIONS = WORDS_PER_CHANGE_RECORD
 export const REQUEST_DEADLINE = 25
 export const REQUEST_ID = 26
 export const REQUEST_ATTEMPT = 27
-export const REQUEST_WORDS = 28
+export const REQUEST_MIN_INDEX = 28
+export const REQUEST_WORDS = 29
 
 export const FAMILIES_MASK = 3
 export const SCRAPE_FLAG = 4
@@ -42,7 +45,8 @@ export const RESPONSE_LEECHERS = 5
 export const RESPONSE_COMPLETED = 6
 export const RESPONSE_DETAIL = 7
 export const RESPONSE_PEER_COUNTS = 8
-export const RESPONSE_HEADER_WORDS = 9
+export const RESPONSE_APPLIED_INDEX = 9
+export const RESPONSE_HEADER_WORDS = 10
 /** An IPv6 peer with its peer ID takes 38 bytes. */
 export const MAX_RESPONSE_WORDS = RESPONSE_HEADER_WORDS + MAX_NUMWANT * 10
 
