@@ -574,7 +574,7 @@ export class WebTracker {
         this.sendAnnounceFailure(client, infoHashAndPeerId, reason)
       }
     } else {
-      // The replica thread is modifying the swarm, and may be preempted. The request timeout ends the retries.
+      // The replica thread may be preempted in the middle of a write. The request timeout ends the retries.
       this.commitsToRetry.push(sequence)
       return false
     }
