@@ -80,8 +80,10 @@ export class ShardAdmin {
       return { shards: [await this.describeOnlyShard()], slotOwners: [...routes.owners()] }
     this.requireTopology()
     const load = await this.collectLoad()
-    const [topology, owners] = [this.requireTopology(), routes.owners()]
+    // The replica thread may move slots between these reads. A list without pending moves must show their
+    // new owners, so the owners are read last.
     const pendingMoves = [...routes.pendingMoves()]
+    const [topology, owners] = [this.requireTopology(), routes.owners()]
     const outgoing = load.replicas.flatMap(({ report }) => (report?.isLeader && report.outgoing) || [])
     return {
       shards: topology.shards.map((shard) => shardMessageOf(shard, owners, load)),
