@@ -13,6 +13,7 @@ const PURE_MODULE_PATTERN =
 /** The folders of each program from top to bottom, as its README describes them. */
 const LAYERS = {
   tracker: [
+    'library.ts',
     'commands',
     'multicast',
     'server',

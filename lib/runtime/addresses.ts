@@ -22,3 +22,12 @@ export const isLoopbackHost = (hostname: string): boolean =>
 /** Returns the address at which this machine reaches a listener that is bound to `host`. */
 export const connectAddressOf = (host: string): string =>
   host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host
+
+/** Replaces each wildcard host in `urls` with this machine's addresses, and drops the loopback URLs. */
+export const urlsForOtherMachines = (urls: readonly string[]): string[] =>
+  urls.flatMap((url) => {
+    const { hostname } = new URL(url)
+    return addressesForHost(hostname.replace(/^\[|\]$/g, ''))
+      .filter((address) => !isLoopbackHost(address))
+      .map((address) => url.replace(hostname, address))
+  })

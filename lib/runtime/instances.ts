@@ -5,7 +5,7 @@
 import * as fs from 'node:fs'
 import { hostname, userInfo } from 'node:os'
 import { join, resolve } from 'node:path'
-import { addressesForHost, isLoopbackHost } from './addresses.ts'
+import { urlsForOtherMachines } from './addresses.ts'
 import { ExitError, UsageError } from './command.ts'
 import { UNAVAILABLE } from './exit-codes.ts'
 import { quoteShellWord } from './terminal/shell-quote.ts'
@@ -96,13 +96,7 @@ export const notRunningError = (what: string, alternative: string): ExitError =>
  */
 export function runningTrackerAnnounceUrls(environment = process.env): string[] {
   const urls = listInstances(environment).flatMap(({ announceUrls = [] }) => announceUrls)
-  const expanded = urls.flatMap((url) => {
-    const { hostname: host } = new URL(url)
-    return addressesForHost(host.replace(/^\[|\]$/g, ''))
-      .filter((address) => !isLoopbackHost(address))
-      .map((address) => url.replace(host, address))
-  })
-  return [...new Set(expanded)]
+  return [...new Set(urlsForOtherMachines(urls))]
 }
 
 /** Returns the directory that was given to `skep start`, or else the instance's own. */

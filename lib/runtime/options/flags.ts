@@ -100,6 +100,15 @@ export function resolveConfig<C>(
   }
 }
 
+/** Returns the configuration for the options of a library call, which are validated like flags. */
+export function resolveOptions<C>(table: OptionTable<C>, options: Partial<C>): ResolvedConfig<C> {
+  const given = optionKeys(table).filter((key) => options[key] != null)
+  const flags = new Map(given.map((key) => [key, options[key]]))
+  const withOverrides = (overrides: ConfigFileText | null): MergedConfig<C> =>
+    mergeLayers(table, { flags, environment: {}, file: null, overrides })
+  return { ...unwrapOrThrow(withOverrides(null)), file: null, configText: null, withOverrides }
+}
+
 function unwrapOrThrow<C>(layered: MergedConfig<C>): Extract<MergedConfig<C>, { ok: true }> {
   if (layered.ok) return layered
   throw new UsageError(layered.errors.join('\n'))

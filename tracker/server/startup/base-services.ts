@@ -3,7 +3,6 @@
 // the front ends are started separately.
 
 import type { Logger } from '@skep/runtime/log.ts'
-import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import { ControlListener } from '../listeners/control-listener.ts'
 import { openHealthListener } from '../listeners/health.ts'
@@ -60,9 +59,6 @@ export async function openBaseServices(options: ReplicaRunOptions) {
     const healthListener = await openHealthListener(controlListener)
     stops.push(healthListener.close)
 
-    collectGarbageAfterStartup()
-    const native = await import('../../threads/release-memory.ts').catch(() => null)
-    if (native !== null) stops.push(native.startMemoryTrimming())
     return { ...options, networkKey, tls, controlListener, healthListener, close }
   } catch (error) {
     await close()

@@ -50,14 +50,25 @@ export async function startMember(
     cluster: clusterOptionsOf(config, watchedNetworkKeys.keys, seedAddressUpdates?.value ?? null),
     bootstrapSettings: { ...DEFAULT_SETTINGS, ...bootstrapSettingsOf(config) },
   }
-  const until = AbortSignal.any([base.signal, controlListener.stopSignal])
+  const cancel = new AbortController()
+  const until = AbortSignal.any([base.signal, controlListener.stopSignal, cancel.signal])
   const opening = runAbortableDuringStartup(until, (signal) => openReplica({ ...options, signal })).then(
     (opened) => applyAccessLists(opened, accessFiles, until),
   )
   let boundPort = 0
-  const replica = await Promise.race([opening, startupServer.failed]).finally(async () => {
-    boundPort = await startupServer.close()
-  })
+  const replica = await Promise.race([opening, startupServer.failed])
+    .catch(async (error) => {
+      // If the HTTP port failed, the replica thread is still starting.
+      cancel.abort()
+      await opening.then(
+        (opened) => opened.stop({ purge: false }),
+        () => {},
+      )
+      throw error
+    })
+    .finally(async () => {
+      boundPort = await startupServer.close()
+    })
   return { replica, httpPort: boundPort === 0 ? config.httpPort : boundPort }
 }
 

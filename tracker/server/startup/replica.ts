@@ -8,6 +8,7 @@ import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
 import { leaderRedirectMessage } from '../../admin/control/membership-handlers.ts'
 import { createShardOperations } from '../../admin/control/shards.ts'
 import { topTalkersReportOf } from '../../admin/control/top.ts'
+import type { OpenedKeyFile } from '../../admin/keys/network-key.ts'
 import { createTopTalkersBuffer } from '../../announce/ratelimit/top-talkers.ts'
 import { isMultiReplica } from '../../config/validation.ts'
 import { NamedPeers } from '../../frontend/rpc/peer-names.ts'
@@ -46,7 +47,7 @@ export type RunningReplica = {
   }
   /** The addresses that were actually bound. */
   readonly hosts: readonly string[]
-  readonly networkKey: { readonly path: string; readonly wasGenerated: boolean }
+  readonly networkKey: OpenedKeyFile
   readonly warnings: readonly string[]
   /** Resolves with this replica's short ID (`--id`) as agreed by the cluster, or 0 if it is not known yet. */
   shortId(): Promise<number>
