@@ -2,7 +2,7 @@
 
 const { NODE_COMPILE_CACHE } = process.env
 
-/** A registry that cannot be created, so that the processes of tests and of the user never find each other. */
+/** A registry that cannot be created, so that a test's processes and the user's never find each other. */
 export const NO_REGISTRY = { XDG_STATE_HOME: '/dev/null' }
 
 /**

@@ -7,7 +7,7 @@ type SwarmSummary = Pick<ListedSwarm, 'infoHash' | 'seeders' | 'leechers' | 'com
 }
 
 /**
- * Returns a swarm's JSON. If no metadata was registered with `skep swarms register`, `name` is null and the other
+ * Returns a swarm's JSON. If no metadata was registered, `name` is null and the other
  * metadata fields are omitted.
  */
 export const swarmJson = ({

@@ -1,5 +1,4 @@
-// Tests `skep swarms register` and `skep swarms` against a real tracker. Their unit tests cover the behavior that
-// needs no tracker.
+// Tests `skep swarms` against a real tracker. Its unit tests cover the behavior that needs no tracker.
 
 import { join } from 'node:path'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
