@@ -11,9 +11,9 @@ import { join, relative, resolve } from 'node:path'
 import { type RunOptions, run } from 'node:test'
 import { spec, type TestEvent } from 'node:test/reporters'
 import { parseArgs } from 'node:util'
-import { NO_REGISTRY } from './harness/environment.ts'
 import { reportMissingPrerequisite } from './prerequisites.ts'
 import { projectFiles, ROOT, transitiveImportsOf } from './project-files.ts'
+import { NO_REGISTRY } from './registry.ts'
 
 const HELP = `Usage: npm test -- [OPTIONS] [FILE or FOLDER...]
 

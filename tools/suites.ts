@@ -3,7 +3,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
-import { NO_REGISTRY } from '../testing/harness/environment.ts'
+import { NO_REGISTRY } from '../testing/registry.ts'
 
 /** A one-line description, followed by the arguments of each `node` command to run, separated by spaces. */
 type Suite = readonly [description: string, ...commands: string[]]

@@ -1,9 +1,8 @@
 // Environments for the processes that tests start, so that the variables of the caller cannot affect a test.
 
-const { NODE_COMPILE_CACHE } = process.env
+import { NO_REGISTRY } from '../registry.ts'
 
-/** A registry that cannot be created, so that a test's processes and the user's never find each other. */
-export const NO_REGISTRY = { XDG_STATE_HOME: '/dev/null' }
+const { NODE_COMPILE_CACHE } = process.env
 
 /**
  * Returns `PATH`, Node's compile cache setting (which halves startup time) and `overrides`. It sets

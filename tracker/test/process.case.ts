@@ -7,10 +7,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { UsageError } from '@skep/runtime/command.ts'
-import { bareEnvironment, NO_REGISTRY } from '@skep/testing/harness/environment.ts'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { type WatchedProcess, watchProcess } from '@skep/testing/harness/processes.ts'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
+import { NO_REGISTRY } from '@skep/testing/registry.ts'
 import { ctlCommand } from '../commands/ctl/main.ts'
 
 export const LOCAL_FLAGS_WITH_JSON_LOGS = [...LOCAL_FLAGS, '--log-format=json']
