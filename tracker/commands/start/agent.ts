@@ -5,6 +5,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
+import { isDeepStrictEqual } from 'node:util'
 import { addressesForHost } from '@skep/runtime/addresses.ts'
 import { type Command, Flag, UsageError } from '@skep/runtime/command.ts'
 import { NO_PERMISSION, OK, USAGE } from '@skep/runtime/exit-codes.ts'
@@ -83,25 +84,27 @@ type AgentReadyMessage = {
 
 const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
 
+/** Where a local replica serves clients. */
+export type ReplicaEndpoints = Pick<Settings, 'allowPrivate'> & {
+  readonly hosts: readonly string[]
+  readonly udpPort: number
+  readonly httpPort: number
+}
+
 /**
- * Starts the agent. `trackers` are the local tracker's announce URLs, `replica` describes the local replica,
- * `dataDir` is the `--data-dir` of `skep start`, and `httpPorts` are the HTTP ports of all replicas.
+ * Starts the agent. `replicas` are all local replicas, `replica` is the one that issues the agent's
+ * credentials, and `dataDir` is the `--data-dir` of `skep start`.
  */
 export async function startAgent(
   args: readonly string[],
-  trackers: readonly string[],
-  replica: AgentCredentialOptions & { readonly httpPort: number },
+  replicas: readonly ReplicaEndpoints[],
+  replica: AgentCredentialOptions,
   dataDir = replica.dataDir,
-  httpPorts: readonly number[] = [replica.httpPort],
 ): Promise<AgentSupervisor> {
   const keyFile = await ensureAgentKeyFile(replica, print)
   const tokenFile = await ensureAgentTokenFile(replica, print)
-  const variables = {
-    ...trackerEnvironmentForAgent(trackers, replica, keyFile),
-    SKEP_AGENT_CLUSTER: httpPorts.map((port) => `http://127.0.0.1:${port}`).join(','),
-    SKEP_AGENT_CLUSTER_TOKEN_FILE: tokenFile ?? '',
-  }
-  return new AgentSupervisor(args, variables, dataDir)
+  const credentials = { ...keyVariables(replica, keyFile), SKEP_AGENT_CLUSTER_TOKEN_FILE: tokenFile ?? '' }
+  return new AgentSupervisor(args, credentials, replicas, dataDir)
 }
 
 export class AgentSupervisor {
@@ -110,18 +113,38 @@ export class AgentSupervisor {
   private isStopping = false
   private restartDelayMs = MIN_RESTART_DELAY_MS
   private restartTimer: NodeJS.Timeout | undefined
+  private isRestarting = false
+  private replicas: readonly ReplicaEndpoints[]
 
-  constructor(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string) {
+  constructor(
+    args: readonly string[],
+    variables: NodeJS.ProcessEnv,
+    replicas: readonly ReplicaEndpoints[],
+    dataDir: string,
+  ) {
+    this.replicas = replicas
     this.start(args, variables, dataDir)
   }
 
+  /** Restarts the agent if a replica has other addresses or ports now, because links and announces name them. */
+  updateReplica(index: number, endpoints: ReplicaEndpoints): void {
+    const before = endpointVariables(this.replicas)
+    this.replicas = this.replicas.with(index, endpoints)
+    if (this.isStopping || this.isRestarting || isDeepStrictEqual(before, endpointVariables(this.replicas)))
+      return
+    this.isRestarting = this.process.kill('SIGTERM')
+    if (this.isRestarting)
+      print('restarting the agent, because the address or a port of the tracker has changed')
+  }
+
   private start(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string): void {
+    this.isRestarting = false
     const startedMs = performance.now()
     // Spawn with the user's umask, so that downloads get the usual permissions.
     const previousUmask = process.umask(originalUmask)
     this.process = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT_PATH, ...args], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-      env: { ...process.env, ...variables },
+      env: { ...process.env, ...variables, ...endpointVariables(this.replicas) },
       // Run the agent in a separate process group. Otherwise Ctrl-C would signal the agent directly, in
       // addition to the signal that this process sends.
       detached: process.platform !== 'win32',
@@ -142,6 +165,7 @@ export class AgentSupervisor {
     })
     this.processExited = exit.then(({ code, cause }) => {
       if (this.isStopping) return
+      if (this.isRestarting) return this.start(args, variables, dataDir)
       if (NO_RESTART_EXIT_CODES.has(code))
         return print(
           `the agent exited (${cause}) and the tracker keeps running; use --agent off to run without the agent`,
@@ -157,7 +181,8 @@ export class AgentSupervisor {
   async stop(): Promise<void> {
     this.isStopping = true
     clearTimeout(this.restartTimer)
-    this.process.kill('SIGTERM')
+    // A second signal would force an unclean stop.
+    if (!this.isRestarting) this.process.kill('SIGTERM')
     const killTimer = setTimeout(() => this.process.kill('SIGKILL'), AGENT_STOP_TIMEOUT_MS)
     await this.processExited
     clearTimeout(killTimer)
@@ -167,20 +192,22 @@ export class AgentSupervisor {
 /**
  * Returns the environment variables that connect the agent to this tracker (see agent/startup/options.ts).
  */
-const trackerEnvironmentForAgent = (
-  trackers: readonly string[],
-  { httpPort, passkeys }: AgentCredentialOptions & { readonly httpPort: number },
-  keyFile: string | null,
-): NodeJS.ProcessEnv => ({
-  SKEP_AGENT_BESIDE: trackers.join(','),
-  SKEP_AGENT_SERVICE: `http://${new URL(trackers[0]!).hostname}:${httpPort}`,
-  ...(keyFile === null
+function endpointVariables(replicas: readonly ReplicaEndpoints[]): NodeJS.ProcessEnv {
+  const urls = replicas.flatMap((one) => agentAnnounceUrls(one.hosts[0]!, one.udpPort, one.allowPrivate))
+  return {
+    SKEP_AGENT_BESIDE: urls.join(','),
+    SKEP_AGENT_SERVICE: `http://${new URL(urls[0]!).hostname}:${replicas[0]!.httpPort}`,
+    SKEP_AGENT_CLUSTER: replicas.map(({ httpPort }) => `http://127.0.0.1:${httpPort}`).join(','),
+  }
+}
+
+const keyVariables = ({ passkeys }: AgentCredentialOptions, keyFile: string | null): NodeJS.ProcessEnv =>
+  keyFile === null
     ? {}
     : passkeys === 'off'
       ? { SKEP_AGENT_BESIDE_KEY_FILE: keyFile }
       : // A key file that the user configured takes precedence.
-        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...pickClientKeyFileVariable(process.env) }),
-})
+        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...pickClientKeyFileVariable(process.env) }
 
 const pickClientKeyFileVariable = ({
   SKEP_AGENT_CLIENT_KEY_FILE: path,

@@ -18,7 +18,7 @@ import type { ResolvedTrackerConfig } from '../../config/table.ts'
 import { prepareDataDir } from '../../replica-thread/data-dir.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { forceExitIfFileReadHangs } from '../../threads/exit.ts'
-import { agentAnnounceUrls, startAgent } from './agent.ts'
+import { startAgent } from './agent.ts'
 import { clusterBanner, type ReplicaBannerRow } from './banner.ts'
 import { type ReplicaLaunchPlan, replicaLaunchPlans } from './cluster-plan.ts'
 import { addStartedShards, listRemovedShards } from './shards.ts'
@@ -115,7 +115,11 @@ export async function runCluster(
   const { controlPort } = rows[0]!
   for (const note of await addStartedShards(shards, controlPort, keyFile, signals.startupSignal)) print(note)
   STANDARD_OUTPUT.write(clusterBanner(rows, config, keyFile))
-  const localAgent = agent === null ? null : await startClusterAgent(agent, rows, config.dataDir, keyFile)
+  const issuer = { ...rows[0]!, replicaName: rows[0]!.name, networkKeyFile: keyFile }
+  const localAgent = agent === null ? null : await startAgent(agent, rows, issuer, config.dataDir)
+  // A replica sends its message again after each start from standby.
+  for (const [index, child] of children.entries())
+    child.process.on('message', (ready: ReplicaReadyMessage) => localAgent?.updateReplica(index, ready))
   let stopping = false
   for (const child of children)
     void child.exited.then((end) => stopping || print(describeUnexpectedExit(child, end)))
@@ -176,23 +180,6 @@ async function startReplicas(
   }
   await stopAllReplicas(unused, signals)
   return children.filter((child) => !unused.includes(child))
-}
-
-function startClusterAgent(
-  args: readonly string[],
-  rows: readonly (ReplicaBannerRow & ReplicaReadyMessage)[],
-  dataDir: string,
-  networkKeyFile: string,
-): ReturnType<typeof startAgent> {
-  const urls = rows.flatMap((row) => agentAnnounceUrls(row.hosts[0]!, row.udpPort, row.allowPrivate))
-  const firstReplica = { ...rows[0]!, replicaName: rows[0]!.name, networkKeyFile }
-  return startAgent(
-    args,
-    urls,
-    firstReplica,
-    dataDir,
-    rows.map(({ httpPort }) => httpPort),
-  )
 }
 
 function reportStopped(): number {

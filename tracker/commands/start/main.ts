@@ -18,7 +18,7 @@ import { ReplicaFailed } from '../../replica-thread/handle.ts'
 import { type RunningReplica, runReplica } from '../../server/startup/replica.ts'
 import type { StandbyReplica } from '../../server/startup/standby.ts'
 import { forceExitIfFileReadHangs } from '../../threads/exit.ts'
-import { type AgentSupervisor, addAgentFlags, agentAnnounceUrls, agentArgs, startAgent } from './agent.ts'
+import { type AgentSupervisor, addAgentFlags, agentArgs, type ReplicaEndpoints, startAgent } from './agent.ts'
 import { singleReplicaBanner, skepVersion, startingMessage } from './banner.ts'
 import {
   addReplicasFlag,
@@ -39,17 +39,12 @@ export const trackerCommand = (args: string[]): Promise<number> =>
     (running, id, config, log) => {
       const { ports, hosts } = running
       log.info({ id, ...ports, hosts, dataDir: config.dataDir }, 'serving')
-      const { allowPrivate, passkeys } = running.settings()
       // Tell the parent process, `skep start --replicas`, that this replica is serving.
-      const { udp: udpPort, http: httpPort, control: controlPort } = ports
       process.send?.({
+        ...endpointsOf(running),
         shortId: id,
-        udpPort,
-        httpPort,
-        controlPort,
-        hosts,
-        allowPrivate,
-        passkeys,
+        controlPort: ports.control,
+        passkeys: running.settings().passkeys,
       } satisfies ReplicaReadyMessage)
     },
   )
@@ -66,7 +61,14 @@ export const startCommand = (args: string[]): Promise<number> =>
     },
   )
 
-/** Called once the replica is serving. `id` is its numeric ID (`--id`). */
+const endpointsOf = ({ hosts, ports, settings }: RunningReplica): ReplicaEndpoints => ({
+  hosts,
+  udpPort: ports.udp,
+  httpPort: ports.http,
+  allowPrivate: settings().allowPrivate,
+})
+
+/** Called whenever the replica has started to serve, also after standby. `id` is its numeric ID (`--id`). */
 type OnServing = (running: RunningReplica, id: number, config: TrackerConfig, log: Logger) => void
 
 async function runServerCommand(
@@ -129,21 +131,18 @@ async function runServerCommand(
       for (const warning of running.warnings) log.warn(warning)
       onServing(running, await running.shortId(), config, log)
       if (agent !== null) {
-        const { hosts, ports } = running
-        const { allowPrivate, passkeys } = running.settings()
-        const networkKeyFile = networkKeyPath(config.dataDir, config.networkKeyFile)
-        const urls = agentAnnounceUrls(hosts[0]!, ports.udp, allowPrivate)
-        localAgent = await startAgent(agent, urls, {
+        localAgent = await startAgent(agent, [endpointsOf(running)], {
           replicaName: config.name,
           dataDir: config.dataDir,
-          httpPort: ports.http,
-          controlPort: ports.control,
-          passkeys,
-          networkKeyFile,
+          controlPort: running.ports.control,
+          passkeys: running.settings().passkeys,
+          networkKeyFile: networkKeyPath(config.dataDir, config.networkKeyFile),
         })
       }
     }
-    return await forceExitIfFileReadHangs(await runUntilExit(running, localAgent, config, signals, log))
+    return await forceExitIfFileReadHangs(
+      await runUntilExit(running, localAgent, onServing, config, signals, log),
+    )
   } catch (error) {
     if (error instanceof ReplicaFailed && error.kind === 'stopped') {
       log.info('stopped')
@@ -160,6 +159,7 @@ async function runServerCommand(
 async function runUntilExit(
   running: RunningReplica,
   localAgent: AgentSupervisor | null,
+  onServing: OnServing,
   config: TrackerConfig,
   signals: Signals,
   log: Logger,
@@ -180,7 +180,13 @@ async function runUntilExit(
   if (end.stays) {
     const next = await waitInStandby(await running.enterStandby(), signals, log)
     if (next instanceof Error) return logFatalAndGetExitCode(next, config, log)
-    if (next !== null) return await runUntilExit(next, localAgent, config, signals, log)
+    if (next !== null) {
+      void next.whenServingAnnounces.then(async () => {
+        localAgent?.updateReplica(0, endpointsOf(next))
+        onServing(next, await next.shortId().catch(() => 0), config, log)
+      })
+      return await runUntilExit(next, localAgent, onServing, config, signals, log)
+    }
     await Promise.race([localAgent?.stop(), signals.second])
     log.info('stopped')
     return OK
@@ -213,9 +219,7 @@ async function waitInStandby(
       return null
     }
     try {
-      const running = await Promise.race([standby.start(), signals.second])
-      void running.whenServingAnnounces.then(() => log.info(running.ports, 'serving'))
-      return running
+      return await Promise.race([standby.start(), signals.second])
     } catch (error) {
       if (error instanceof ForcedExitError) throw error
       log.error(`the replica failed to start: ${(error as Error).message}`)
