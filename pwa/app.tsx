@@ -9,12 +9,12 @@ import { ToastBar } from './components/toast.tsx'
 import { formatRate } from './model/format.ts'
 import type { Route } from './model/route.ts'
 import { send } from './state/outbox.ts'
+import { currentPairedAgent } from './state/paired-agent.ts'
 import { language, messages } from './state/preferences.ts'
 import { openedDialog, selectedTorrents } from './state/selected.ts'
 import {
   agent,
   agentDisplayName,
-  currentPairedAgent,
   filterCounts,
   hasSeveralAgents,
   linkState,
@@ -22,14 +22,16 @@ import {
   staleSince,
 } from './state/store.ts'
 import { keptFiles } from './state/toast.ts'
+import { isWideScreen } from './state/wide-screen.ts'
 import { Transfers } from './views/transfers.tsx'
 
-const NAV_ITEMS = ['transfers', 'cluster', 'settings'] as const
+const NAV_ITEMS = ['transfers', 'speed', 'cluster', 'settings'] as const
 const loadTorrentView = async () => (await import('./views/torrent.tsx')).Torrent
 const loadPairing = async () => (await import('./views/pairing.tsx')).Pairing
 const loadAddView = async () => (await import('./views/add.tsx')).Add
 const loadPublishView = async () => (await import('./views/publish.tsx')).Publish
 const loadSettings = async () => (await import('./views/settings.tsx')).Settings
+const loadSpeed = async () => (await import('./views/speed.tsx')).Speed
 const loadAllAgents = async () => (await import('./views/all-agents.tsx')).AllAgents
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
 const loadKeptFiles = async () => (await import('./components/dialogs/kept-files.tsx')).KeptFilesDialog
@@ -45,18 +47,6 @@ const unsetLimits = signal<Settings['alternative'] | null>(null)
 const closeLimitsDialog = (): void => {
   unsetLimits.value = null
 }
-
-const wideScreenQuery = matchMedia('(min-width: 60rem)')
-const isWideScreen = signal(wideScreenQuery.matches)
-wideScreenQuery.addEventListener('change', () => {
-  isWideScreen.value = wideScreenQuery.matches
-})
-addEventListener('keydown', (event) => {
-  const search = document.querySelector<HTMLInputElement>('input[type=search]')
-  if (event.key !== 'k' || !(event.ctrlKey || event.metaKey) || search === null) return
-  event.preventDefault()
-  search.focus()
-})
 
 /** Loads the table if the window is wide, so that the first render is complete. */
 export async function loadFirstScreen(): Promise<void> {
@@ -101,13 +91,17 @@ export function App() {
       {openedDialog.value && <Lazy load={loadDialogs} {...openedDialog.value} />}
       <nav class="main-nav">
         {!isPaired ? null : (
-          <a
-            class="floating-action"
+          <div
+            class="floating-actions"
             data-visible={current.screen === 'transfers' && selectedTorrents.value === null}
-            href="#/add/"
           >
-            <Icon name="add" /> {messages.value.add}
-          </a>
+            <a href="#/add/">
+              <Icon name="add" /> {messages.value.add}
+            </a>
+            <a href="#/publish">
+              <Icon name="share" /> {messages.value.share}
+            </a>
+          </div>
         )}
         {NAV_ITEMS.filter((item) => item !== 'cluster' || agent.value?.cluster).map((item) => (
           <a key={item} href={`#/${item}`} aria-current={current.screen === item ? 'page' : undefined}>
@@ -139,7 +133,9 @@ function Screen({ route: current }: { route: Route }) {
     case 'publish':
       return <Lazy key="publish" load={loadPublishView} />
     case 'settings':
-      return <Lazy key="settings" load={loadSettings} />
+      return <Lazy key="settings" load={loadSettings} section={current.section} />
+    case 'speed':
+      return <Lazy key="speed" load={loadSpeed} />
     case 'agents':
       return <Lazy key="agents" load={loadAllAgents} />
     case 'cluster':

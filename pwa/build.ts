@@ -16,7 +16,8 @@ import { manifest } from './manifest.ts'
 const MAX_FIRST_LOAD_BYTES = 30 * 1024
 const TABLE_FILES = /^assets\/table\d*\./
 /** The modules that the desktop's table needs for its first paint. */
-const TABLE_MODULES = /desktop[\\/](table|columns|cursor|sidebar)\.|command-button/
+const TABLE_MODULES = /desktop[\\/](table|columns|column-widths|heading|cursor|sidebar)\.|command-button/
+const PRELOADED_FILES = /\.css$|\/(table|lazy-messages|fields|screen|api)\.js$/
 const BUILD_OUTPUT_DIR = join(import.meta.dirname, 'built')
 
 /**
@@ -55,7 +56,14 @@ const viteConfig = (outDir: string): InlineConfig => ({
     emptyOutDir: true,
     license: { fileName: 'licenses.txt' },
     target: 'es2023',
-    modulePreload: { polyfill: false },
+    // The first versions with `URL.parse`, which the web UI needs. They support `light-dark()` as it is.
+    cssTarget: ['chrome126', 'firefox126', 'safari18'],
+    modulePreload: {
+      polyfill: false,
+      // The list of preloaded files is part of the first load, so it names only the large ones.
+      resolveDependencies: (_, files, { hostType }) =>
+        hostType === 'html' ? files : files.filter((file) => PRELOADED_FILES.test(file)),
+    },
   },
   plugins: [
     drawIcons(),

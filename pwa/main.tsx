@@ -2,7 +2,6 @@
 
 import { render } from 'preact'
 import { App, loadFirstScreen, preloadNextScreen } from './app.tsx'
-import { handleLaunches } from './state/launch.ts'
 import { openPreferences } from './state/preferences.ts'
 import { startStore } from './state/store.ts'
 import './styles/tokens.css'
@@ -16,9 +15,7 @@ const PRELOAD_DELAY_MS = 500
 const firstScreen = loadFirstScreen().catch(() => {})
 await openPreferences()
 await startStore()
-handleLaunches()
 await firstScreen
 render(<App />, document.getElementById('app')!)
-void import('./state/drop-target.ts').then(({ handleDropAndPaste: takeWhatIsHanded }) => takeWhatIsHanded())
+void import('./state/after-first-render.ts')
 setTimeout(() => void preloadNextScreen().catch(() => {}), PRELOAD_DELAY_MS)
-if (import.meta.env.PROD) void import('./state/offline.ts').then(({ enableOffline: keep }) => keep())

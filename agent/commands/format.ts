@@ -146,7 +146,6 @@ function formatSeedingLines(torrent: TorrentRow): string[] {
       `ratio ${shareRatioOf(torrent).toFixed(2)} after seeding for ${formatRoughDuration(seconds)}`,
     Object.keys(goal).length > 0 && `own seeding goal: ${formatGoal(goal)}`,
     goalReached && `seeding goal reached${slowed ? ', upload is limited' : ''} (skep agent goal)`,
-    slowed && !goalReached && 'share ratio reached, upload is limited (skep agent limit --slow-after)',
   ].flatMap((line) => (line ? `  ${line}` : []))
 }
 
@@ -212,18 +211,12 @@ const formatLogLine = ({ at, kind, detail }: LogRow): string =>
 export const DAY_NAMES = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
 type AlternativeLimitSchedule = NonNullable<Settings['alternative']['schedule']>
 
-export function formatLimitSettings(
-  { down, up, alternative, slowSeeding }: Settings,
-  active: AgentRow,
-): string {
+export function formatLimitSettings({ down, up, alternative }: Settings, active: AgentRow): string {
   const { schedule, on } = alternative
   const hours = schedule === null ? 'off' : `at ${formatSchedule(schedule)}`
   return [
     `limits       ${formatRateLimits({ downLimit: down, upLimit: up })}`,
     `alternative  ${formatRateLimits({ downLimit: alternative.down, upLimit: alternative.up })}; ${on ? 'on' : hours}`,
-    ...(slowSeeding === null
-      ? []
-      : [`seeding      up ${formatRateLimit(slowSeeding.up)} per torrent after ratio ${slowSeeding.ratio}`]),
     `active       ${formatRateLimits(active)}`,
   ].join('\n')
 }

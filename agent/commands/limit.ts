@@ -9,9 +9,6 @@ import type { Settings, TorrentRow } from '@skep/wire/agent/control.ts'
 import { DAY_NAMES, formatLimitSettings, formatRateLimits } from './format.ts'
 import { type AgentSubcommand, type CommandContext, findTorrents, infoHashesOf } from './subcommand.ts'
 
-/** Default upload limit for a torrent that has reached the `--slow-after` share ratio. */
-const DEFAULT_SLOW_SEEDING_RATE = '50KiB'
-
 export const LIMIT_COMMANDS: readonly AgentSubcommand[] = [
   {
     name: 'limit',
@@ -25,11 +22,6 @@ export const LIMIT_COMMANDS: readonly AgentSubcommand[] = [
       ['--alternative-down <rate>', 'Alternative download limit.'],
       ['--alternative-up <rate>', 'Alternative upload limit.'],
       ['--schedule <hours>', 'Hours of the alternative limits: 08:00-18:00, 08:00-18:00/mon-fri, or off.'],
-      ['--slow-after <ratio>', 'Share ratio from which --slow-up applies, or none.'],
-      [
-        '--slow-up <rate>',
-        `Upload limit per torrent above the --slow-after ratio. Default: ${DEFAULT_SLOW_SEEDING_RATE}.`,
-      ],
     ],
     run: runLimitCommand,
   },
@@ -50,10 +42,8 @@ async function runLimitCommand(context: CommandContext, ...args: string[]): Prom
   const up = parseArgumentOrNone('--up', options.up, RATE_LIMIT)
 
   if (args.length > 0) {
-    if (Object.keys(options).some((name) => /^(alternative|schedule|slow)/.test(name)))
-      throw new UsageError(
-        '--schedule, --alternative and --slow-after apply to the whole agent; omit the torrent',
-      )
+    if (Object.keys(options).some((name) => /^(alternative|schedule)/.test(name)))
+      throw new UsageError('--schedule and --alternative apply to the whole agent; omit the torrent')
     const selected = await findTorrents(context, args)
     if (down === undefined && up === undefined) {
       if (peer !== undefined) throw new UsageError('--peer needs --down or --up')
@@ -79,19 +69,8 @@ async function runLimitCommand(context: CommandContext, ...args: string[]): Prom
   // Validate all options before changing anything.
   let settings = await client.request({ command: 'settings' })
   const alternative = mergeAlternativeLimits(settings, options)
-  const slowSeeding = parseSlowSeedingOptions(
-    settings,
-    options.slowAfter,
-    parseArgumentOrNone('--slow-up', options.slowUp, RATE_LIMIT),
-  )
-  if (alternative !== undefined || slowSeeding !== undefined || down !== undefined || up !== undefined)
-    settings = await client.request({
-      command: 'settings',
-      down,
-      up,
-      alternative,
-      slowSeeding,
-    })
+  if (alternative !== undefined || down !== undefined || up !== undefined)
+    settings = await client.request({ command: 'settings', down, up, alternative })
   printResult(settings, formatLimitSettings(settings, (await client.request({ command: 'list' })).agent))
 }
 
@@ -103,24 +82,6 @@ function printTorrentLimits(context: CommandContext, torrents: readonly TorrentR
     limits,
     limits.map((torrent) => `${sanitizeForTerminal(torrent.name)}: ${formatRateLimits(torrent)}`),
   )
-}
-
-/**
- * Returns the upload limit and share ratio that `--slow-up` and `--slow-after` set. Returns null if either is
- * `none`, and undefined if neither was given.
- */
-function parseSlowSeedingOptions(
-  { slowSeeding }: Settings,
-  after: unknown,
-  up: number | null | undefined,
-): Settings['slowSeeding'] | undefined {
-  if (after === undefined && up === undefined) return undefined
-  if (after === 'none' || up === null) return null
-  const ratio = after === undefined ? slowSeeding?.ratio : Number(after)
-  if (ratio === undefined) throw new UsageError('--slow-up needs --slow-after')
-  if (!(ratio >= 0.1 && ratio <= 1000))
-    throw new UsageError(`--slow-after ${after}: expected a ratio such as 2, or none`)
-  return { ratio, up: up ?? slowSeeding?.up ?? parseBytes(DEFAULT_SLOW_SEEDING_RATE)! }
 }
 
 /** Merges the options into the current alternative limits. Returns undefined if none of them was given. */
@@ -143,7 +104,7 @@ function mergeAlternativeLimits(
     on === 'on' ? '--alternative on' : schedule !== undefined && schedule !== 'off' ? '--schedule' : null
   if (flag !== null && changed.down === null && changed.up === null)
     throw new UsageError(
-      `${flag}: no alternative limit is set; add --alternative-up RATE or --alternative-down RATE, such as ${DEFAULT_SLOW_SEEDING_RATE}`,
+      `${flag}: no alternative limit is set; add --alternative-up RATE or --alternative-down RATE, such as 50KiB`,
     )
   return changed
 }

@@ -1,15 +1,9 @@
-// Applies the queue, the seeding goals and slow seeding to the session's torrents, and reports their errors
+// Applies the queue and the seeding goals to the session's torrents, and reports their errors
 // to the error hook. The rules are in policy/queue.ts and lib/wire/agent/seeding.ts.
 
 import type { Command, TorrentRow } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
-import {
-  effectiveGoal,
-  hasAllWantedData,
-  isGoalReached,
-  isOnlySeed,
-  slowSeedingLimit,
-} from '@skep/wire/agent/seeding.ts'
+import { effectiveGoal, hasAllWantedData, isGoalReached, isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
 import type { Session } from './session.ts'
@@ -57,8 +51,7 @@ export class TorrentScheduler {
     isDiscoverable: boolean,
     nowMs: number,
   ): void {
-    const { seedingGoal, slowSeeding } = this.session.settingsStore.settings
-    const goal = effectiveGoal(seedingGoal, row.goal)
+    const goal = effectiveGoal(this.session.settingsStore.settings.seedingGoal, row.goal)
     const isReached =
       row.state === 'seeding' &&
       this.session.context.network.isUp &&
@@ -72,8 +65,7 @@ export class TorrentScheduler {
       (isDiscoverable || goal.action !== 'remove-data') &&
       !mayBeOnlySeed(entry.trackerStatuses())
     const isSlowed = isReached && goal.action === 'slow'
-    const limit = slowSeedingLimit(slowSeeding, row)
-    entry.setSlowSeedingLimit(isSlowed ? Math.min(goal.up, limit ?? goal.up) : limit, isSlowed)
+    entry.setSlowSeedingLimit(isSlowed ? goal.up : null)
     if (isReached && !(isSlowed && row.goalReached)) this.onGoalReached(entry, goal)
   }
 

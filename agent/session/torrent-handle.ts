@@ -96,7 +96,6 @@ export class TorrentHandle {
   private isFinishingDownload = false
   /** True if the completion hook has failed. It runs again after `resume` or a restart. */
   private hasHookFailed = false
-  private isSlowedByGoal = false
   private lastSavedSeedingSeconds: number
   private runningTorrent: TorrentRun | null = null
   /** The metadata download, which runs while only the info-hash is known. */
@@ -116,7 +115,7 @@ export class TorrentHandle {
   private filesChangedExternally = false
   /** The error that stops the torrent, or null if there is none. */
   private errorMessage: string | null = null
-  /** Additional upload limit for slow seeding, in bytes per second. Null if slow seeding does not apply. */
+  /** Upload limit of a reached seeding goal with the action `slow`, in bytes per second, or null. */
   private slowSeedingLimit: number | null = null
   private cachedStatusRow: TorrentRow | null = null
   /** Number of verified pieces when the cached status row was built. */
@@ -801,13 +800,9 @@ export class TorrentHandle {
     await saved
   }
 
-  /**
-   * Sets the slow seeding limit in bytes per second. With null, only the torrent's own limit applies.
-   * `isDueToGoal` is true if the torrent has reached a seeding goal with the action `slow`.
-   */
-  setSlowSeedingLimit(up: number | null, isDueToGoal: boolean): void {
-    if (up === this.slowSeedingLimit && isDueToGoal === this.isSlowedByGoal) return
-    this.isSlowedByGoal = isDueToGoal
+  /** Sets the upload limit of a reached seeding goal, in bytes per second. Null removes it. */
+  setSlowSeedingLimit(up: number | null): void {
+    if (up === this.slowSeedingLimit) return
     this.slowSeedingLimit = up
     this.cachedStatusRow = null
     this.applyRateLimits()
@@ -1011,7 +1006,7 @@ export class TorrentHandle {
       checkProgress,
       problem: this.errorMessage ?? this.finalMoveError ?? runningTorrent?.torrent.diskError ?? null,
       activity,
-      goalReached: record.stoppedByGoal || this.isSlowedByGoal,
+      goalReached: record.stoppedByGoal || this.slowSeedingLimit !== null,
       path: this.fileManager?.contentPath ?? null,
       queuePosition: this.queueStatus.position,
       trackerStatuses,

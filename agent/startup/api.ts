@@ -13,6 +13,7 @@ import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { AccessControl, LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
 import { ClusterProxy } from '../api/control/cluster-proxy.ts'
 import { type ControlHttpResponse, ControlServer } from '../api/control/server.ts'
+import { SAMPLE_INTERVAL_MS, SpeedHistory } from '../api/control/speed-history.ts'
 import { QbittorrentApi } from '../api/qbittorrent/server.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { StartupContext } from './agent.ts'
@@ -21,7 +22,7 @@ import { createAgentMetrics, type MetricSources } from './metrics.ts'
 import type { AgentConfig } from './options.ts'
 import { listenWithPortFallback } from './ports.ts'
 import { openPushNotifier } from './push.ts'
-import { loadOrCreateControlToken } from './token.ts'
+import { loadOrCreateAgentId, loadOrCreateControlToken } from './token.ts'
 import { webUiOrigins } from './ui-origins.ts'
 
 /** Interval between checks for certificate warnings, in milliseconds. */
@@ -56,6 +57,8 @@ export async function openControlApi(
   )
   const control = new ControlServer({
     agent,
+    agentId: await loadOrCreateAgentId(dataDir),
+    speedHistory: startSpeedHistory(context, sources),
     devices,
     push,
     now: Date.now,
@@ -102,6 +105,16 @@ export async function openControlApi(
   // Write the control address to the data directory, where the CLI looks it up.
   await writeFileAtomic(join(dataDir, 'control-address'), `${address}\n`)
   return { address, issuePairingOffer: () => control.issuePairingOffer(LOCAL_USER_PRINCIPAL) }
+}
+
+function startSpeedHistory({ shutdownCleanups }: StartupContext, { agent }: MetricSources): SpeedHistory {
+  const history = new SpeedHistory()
+  const timer = setInterval(
+    () => history.sample(agent.getTransferTotals(), performance.now()),
+    SAMPLE_INTERVAL_MS,
+  )
+  shutdownCleanups.push(() => clearInterval(timer))
+  return history
 }
 
 function probeHandlersOf(sources: MetricSources): ProbeHandlers {

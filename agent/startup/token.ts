@@ -1,7 +1,7 @@
 // Loads the control token, the secret that authorizes commands to this agent. It is stored in a file that
-// only the agent's user can read.
+// only the agent's user can read. Also loads the agent's ID, because agents can share a token.
 
-import { randomBytes } from 'node:crypto'
+import { randomBytes, randomUUID } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
@@ -27,4 +27,13 @@ export async function loadOrCreateControlToken({ dataDir, controlTokenFile }: Ag
     )
   if (token !== stored) await writeFileAtomic(path, `${token}\n`)
   return token
+}
+
+/** Returns the ID that tells this agent from another one at the same address. The first start creates it. */
+export async function loadOrCreateAgentId(dataDir: string): Promise<string> {
+  const path = join(dataDir, 'agent-id')
+  const stored = (await readFileIfExists(path))?.toString().trim()
+  const id = stored || randomUUID()
+  if (!stored) await writeFileAtomic(path, `${id}\n`)
+  return id
 }

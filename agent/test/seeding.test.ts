@@ -4,10 +4,13 @@ import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import type { Logger } from '@skep/runtime/log.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { notificationFor } from '@skep/wire/agent/notification.ts'
-import { isOnlySeed, slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
+import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import { NotificationDetector } from '../api/push/events.ts'
+import type { AllowedPaths } from '../session/state/allowed-paths.ts'
+import { SettingsStore } from '../session/state/settings.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 const SEEDING_TORRENT_ROW: TorrentRow = {
@@ -72,9 +75,10 @@ test('keeps labels across a restart, and limits the upload rate of a torrent tha
   await leecher.client.request({ command: 'label', torrents, add: ['1987'], remove: ['new'] })
   await assert.rejects(leecher.client.request({ command: 'label', torrents, add: ['a,b'] }), /no comma/)
 
-  await seeder.client.request({ command: 'settings', slowSeeding: { ratio: 0.9, up: 2048 } })
+  const goal = { ratio: 0.9, seedingSeconds: null, idleSeconds: null, action: 'slow', up: 2048 } as const
+  await seeder.client.request({ command: 'settings', seedingGoal: goal })
   assert.equal((await waitForTorrent(seeder.client, ({ slowed }) => slowed)).state, 'seeding')
-  await seeder.client.request({ command: 'settings', slowSeeding: null })
+  await seeder.client.request({ command: 'settings', seedingGoal: { ...goal, ratio: null } })
   await waitForTorrent(seeder.client, ({ slowed }) => !slowed)
 
   await leecher.stop()
@@ -84,14 +88,41 @@ test('keeps labels across a restart, and limits the upload rate of a torrent tha
   ])
 })
 
-test('never limits the upload rate of the only seed in a swarm', () => {
-  const rule = { ratio: 2, up: 5000 }
-  assert.equal(slowSeedingLimit(rule, SEEDING_TORRENT_ROW), 5000)
-  assert.equal(slowSeedingLimit(null, SEEDING_TORRENT_ROW), null)
-  assert.equal(slowSeedingLimit({ ...rule, ratio: 2.1 }, SEEDING_TORRENT_ROW), null)
+test('converts the --slow-after rule of 0.5.0 to a seeding goal, unless a goal is set', async (t) => {
+  const slowSeeding = { ratio: 2, up: 5000 }
+  const unset = { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'remove-data', up: 1024 }
+  const converted = { ...unset, ...slowSeeding, action: 'slow' }
+  const set = { ...unset, idleSeconds: 60 }
+  for (const [seedingGoal, expected] of [
+    [undefined, converted],
+    [unset, converted],
+    [set, set],
+  ]) {
+    const dataDir = await makeTempDir(t)
+    await writeFile(join(dataDir, 'settings.json'), JSON.stringify({ slowSeeding, seedingGoal }))
+    const options = {
+      dataDir,
+      downloadDir: dataDir,
+      incompleteDir: null,
+      listenPort: 1,
+      maxDown: null,
+      maxUp: null,
+      dht: 'off',
+      encryption: 'allow',
+    } as const
+    const allowedPaths = { resolveGivenDirs: async () => {} } as unknown as AllowedPaths
+    const log = { warn: t.mock.fn() }
+    const load = () => SettingsStore.load(options, allowedPaths, log as unknown as Logger)
+    await (await load()).update({})
+    assert.deepEqual((await load()).settings.seedingGoal, expected)
+    assert.equal(log.warn.mock.callCount(), expected === set ? 1 : 0)
+  }
+})
+
+test('recognizes the only seed of a swarm with leechers', () => {
+  assert.equal(isOnlySeed(SEEDING_TORRENT_ROW), false)
   const only = { ...SEEDING_TORRENT_ROW, seeders: 1 }
   assert.equal(isOnlySeed(only), true)
-  assert.equal(slowSeedingLimit(rule, only), null)
   assert.equal(isOnlySeed({ ...only, leechers: 0 }), false)
 })
 

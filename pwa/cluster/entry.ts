@@ -2,7 +2,8 @@
 // token that is stored in the browser.
 
 import { parseRoute } from '../model/route.ts'
-import { currentPairedAgent, route } from '../state/store.ts'
+import { currentPairedAgent } from '../state/paired-agent.ts'
+import { route } from '../state/store.ts'
 import { read, write } from '../storage/indexed-db.ts'
 
 /** Updates the route. Any route outside the cluster screens falls back to the replica list. */

@@ -18,6 +18,8 @@ export function HealthSummary() {
   const text = {
     healthy: t.leaderSummary(leader, all.length),
     degraded: `${t.degraded(all.length - unavailable.length, all.length, unavailable.join(', '), leader)} ${available === quorum ? t.noSpare : ''}`,
+    stopped: t.isStopped(unavailable.join(', ')),
+    starting: t.started(unavailable.join(', ')),
     electing: t.noLeader,
     'no-quorum': t.noQuorum(available, voters, quorum),
   }[state]

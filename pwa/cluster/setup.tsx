@@ -13,7 +13,7 @@ type Option = {
 }
 type ConfigurationResponse = { readonly options?: readonly Option[] }
 
-/** `number` is the replica's effective ID, shown as a placeholder if none is configured. */
+/** `number` is the replica's effective ID, shown as a placeholder if none is configured. 0 means unknown. */
 export function ReplicaConfigForm({ name, number }: { name: string; number: number }) {
   const t = clusterMessages.value
   const [options, setOptions] = useState<readonly Option[]>([])
@@ -53,7 +53,7 @@ export function ReplicaConfigForm({ name, number }: { name: string; number: numb
           <span>{t.options[option as keyof typeof t.options] ?? option}</span>
           <input
             value={edits[option] ?? value}
-            placeholder={option === 'id' ? String(number) : undefined}
+            placeholder={option === 'id' ? String(number || t.automaticId) : undefined}
             autocomplete="off"
             autocapitalize="off"
             spellcheck={false}

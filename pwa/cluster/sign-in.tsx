@@ -1,8 +1,8 @@
 // Shows the cluster screen, or a sign-in form if there is no valid cluster token.
 
 import { useState } from 'preact/hooks'
+import { currentPairedAgent } from '../state/paired-agent.ts'
 import { messages } from '../state/preferences.ts'
-import { currentPairedAgent } from '../state/store.ts'
 import { signInToCluster } from './entry.ts'
 import { Cluster } from './screen.tsx'
 import { clusterMessages } from './state/language.ts'

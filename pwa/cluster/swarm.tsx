@@ -4,16 +4,19 @@ import { clientNameOf, formatPeerId } from '@skep/wire/bittorrent/peer-id.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { formatBytes } from '../model/format.ts'
+import { hexToBase64, type ListedSwarm, nameSwarms } from '../model/swarms.ts'
 import { language, messages } from '../state/preferences.ts'
-import { type SwarmPeer, type WatchedSwarm, watchSwarm } from './state/api.ts'
-import { clusterMessages, formatNumber } from './state/language.ts'
-import { Pager, SwarmHash } from './swarms.tsx'
+import { allTorrents } from '../state/store.ts'
+import { isWideScreen } from '../state/wide-screen.ts'
+import { DataTable } from './data-table.tsx'
+import { type SwarmPeer, watchSwarm } from './state/api.ts'
+import { clusterMessages } from './state/language.ts'
+import { Pager, SwarmFacts } from './swarms.tsx'
 
 const PAGE_SIZE = 50
 /** Delay before reopening an ended stream, in milliseconds. */
 const RECONNECT_DELAY_MS = 2000
 
-type ListedSwarm = WatchedSwarm['swarms'][number]
 type SwarmPage = {
   readonly swarm: ListedSwarm | null
   readonly peers: readonly SwarmPeer[]
@@ -25,6 +28,7 @@ export function Swarm({ infoHash }: { infoHash: string }) {
   const [from, setFrom] = useState(0)
   const { seen, problem } = useSwarm(infoHash, from)
   const { swarm, peers, total } = seen ?? { swarm: null, peers: [], total: 0 }
+  const [named] = nameSwarms(swarm ? [swarm] : [], allTorrents())
   return (
     <article class="cluster swarm" aria-labelledby="title">
       <div class="title-bar">
@@ -32,32 +36,20 @@ export function Swarm({ infoHash }: { infoHash: string }) {
           <Icon name="back" />
         </a>
         <h1 id="title">
-          <bdi>{swarm?.publication?.name ?? infoHash}</bdi>
+          <bdi>{named?.name || infoHash}</bdi>
         </h1>
       </div>
       {problem === '' ? null : <p class="note problem">{problem}</p>}
       <p class="details" role="status" aria-busy={seen === null}>
         {seen === null ? (
           messages.value.connecting
-        ) : swarm === null ? (
+        ) : named === undefined ? (
           t.noSwarm
         ) : (
-          <>
-            {swarm.publication && (
-              <span>{formatBytes(Number(swarm.publication.sizeBytes), language.value)}</span>
-            )}
-            <span>{t.seeders(formatNumber(swarm.seeders))}</span>
-            <span>{t.leechers(formatNumber(swarm.leechers))}</span>
-            <span>{t.completed(formatNumber(swarm.completed))}</span>
-            <SwarmHash infoHash={infoHash} swarms={[swarm]} />
-          </>
+          <SwarmFacts swarm={named} />
         )}
       </p>
-      <ul class="rows" aria-label={t.peers}>
-        {peers.map((peer) => (
-          <Peer key={`${peer.address}:${peer.port}:${peer.peerId}`} peer={peer} />
-        ))}
-      </ul>
+      {peers.length > 0 && <Peers peers={peers} />}
       {total <= PAGE_SIZE ? null : (
         <Pager
           onPrevious={from === 0 ? null : () => setFrom(from - PAGE_SIZE)}
@@ -68,22 +60,56 @@ export function Swarm({ infoHash }: { infoHash: string }) {
   )
 }
 
-function Peer({ peer }: { peer: SwarmPeer }) {
+const endpointOf = ({ address, port }: SwarmPeer): string =>
+  address === ''
+    ? clusterMessages.value.browser
+    : address.includes(':')
+      ? `[${address}]:${port}`
+      : `${address}:${port}`
+const keyOf = (peer: SwarmPeer): string => endpointOf(peer) + peer.peerId
+const clientOf = ({ peerId }: SwarmPeer) => peerId && <b>{clientNameOf(atob(peerId))}</b>
+const idOf = ({ peerId }: SwarmPeer) => peerId && <code>{formatPeerId(atob(peerId))}</code>
+const amount = (bytes: string): string => formatBytes(Number(bytes), language.value)
+
+function Peers({ peers }: { peers: readonly SwarmPeer[] }) {
   const t = clusterMessages.value
-  const { address, port, peerId, seeder, leftBytes, downloadedBytes } = peer
-  const locale = language.value
-  const endpoint =
-    address === '' ? t.browser : address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
+  if (isWideScreen.value)
+    return (
+      <DataTable
+        label={t.peers}
+        rows={peers}
+        keyOf={keyOf}
+        columns={{
+          'peer-name': [t.columns.address, 'text', endpointOf],
+          'peer-client': [t.columns.client, 'text', clientOf],
+          'peer-left': [
+            t.columns.left,
+            'numeric',
+            (peer) => (peer.seeder ? t.seeding : amount(peer.leftBytes)),
+          ],
+          'peer-downloaded': [
+            messages.value.columns.downloaded,
+            'numeric',
+            (peer) => amount(peer.downloadedBytes),
+          ],
+          'peer-id': [t.columns.peerId, 'text', idOf],
+        }}
+      />
+    )
   return (
-    <li class="peer">
-      <span class="name">{endpoint}</span>
-      <span class="details">
-        {peerId === '' ? null : <b>{clientNameOf(atob(peerId))}</b>}
-        <span>{seeder ? t.seeding : t.left(formatBytes(Number(leftBytes), locale))}</span>
-        <span>{t.downloaded(formatBytes(Number(downloadedBytes), locale))}</span>
-        {peerId === '' ? null : <code>{formatPeerId(atob(peerId))}</code>}
-      </span>
-    </li>
+    <ul class="rows" aria-label={t.peers}>
+      {peers.map((peer) => (
+        <li key={keyOf(peer)} class="peer">
+          <span class="name">{endpointOf(peer)}</span>
+          <span class="details">
+            {clientOf(peer)}
+            <span>{peer.seeder ? t.seeding : t.left(amount(peer.leftBytes))}</span>
+            <span>{t.downloaded(amount(peer.downloadedBytes))}</span>
+            {idOf(peer)}
+          </span>
+        </li>
+      ))}
+    </ul>
   )
 }
 
@@ -94,10 +120,12 @@ function useSwarm(infoHash: string, from: number) {
     const end = new AbortController()
     let timer = 0
     const watch = async (): Promise<void> => {
-      const hash = btoa(
-        String.fromCharCode(...(infoHash.match(/../g) ?? []).map((hexByte) => Number.parseInt(hexByte, 16))),
-      )
-      const request = { infoHashes: [hash], peers: true, peersFrom: from, maxPeers: PAGE_SIZE }
+      const request = {
+        infoHashes: [hexToBase64(infoHash)],
+        peers: true,
+        peersFrom: from,
+        maxPeers: PAGE_SIZE,
+      }
       let now: SwarmPage = { swarm: null, peers: [], total: 0 }
       try {
         for await (const { swarms = [], gone = [], peers: [page] = [] } of watchSwarm(request, end.signal)) {

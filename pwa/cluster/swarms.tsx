@@ -1,15 +1,21 @@
-// A paginated list of the cluster's swarms, sorted and filtered by the server.
+// A paginated list of the cluster's swarms, sorted and filtered by the server. The search also finds the
+// names that only the paired agent knows.
 
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { formatBytes } from '../model/format.ts'
 import { routeToFragment } from '../model/route.ts'
+import { hexToBase64, matchesOnTracker, type NamedSwarm, nameSwarms, swarmHashesOf } from '../model/swarms.ts'
 import { language, messages } from '../state/preferences.ts'
-import { hybridHashPairs } from '../state/store.ts'
-import { type ListedSwarms, listSwarms } from './state/api.ts'
+import { allTorrents } from '../state/store.ts'
+import { isWideScreen } from '../state/wide-screen.ts'
+import { DataTable } from './data-table.tsx'
+import { findSwarms, type ListedSwarms, listSwarms } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
 
-const PAGE_SIZE = 25
+const PAGE_SIZE = 50
+/** The limit of one WatchSwarms call. */
+const MAX_LOOKED_UP_SWARMS = 100
 /** Refresh interval in milliseconds. */
 const REFRESH_INTERVAL_MS = 2000
 const SORT_ORDERS = {
@@ -20,6 +26,15 @@ const SORT_ORDERS = {
   age: 'ORDER_AGE',
 } as const
 type Order = keyof typeof SORT_ORDERS
+/** A page is sorted again, because the server does not know the agent's names and search results. */
+const COMPARATORS: Record<Order, (a: NamedSwarm, b: NamedSwarm) => number> = {
+  largest: (a, b) => b.seeders + b.leechers - a.seeders - a.leechers,
+  seeders: (a, b) => b.seeders - a.seeders,
+  leechers: (a, b) => b.leechers - a.leechers,
+  name: (a, b) => Number(a.name === '') - Number(b.name === '') || a.name.localeCompare(b.name),
+  age: () => 0,
+}
+type SwarmPage = ListedSwarms & { readonly isIncomplete: boolean }
 
 export function Swarms() {
   const t = clusterMessages.value
@@ -64,7 +79,7 @@ export function Swarms() {
           {problem === '' ? messages.value.connecting : ''}
         </p>
       ) : (
-        <SwarmListPage found={found} filtered={filter !== ''} />
+        <SwarmListPage found={found} order={order} filtered={filter !== ''} />
       )}
       {found === null || (pages.length === 1 && found.nextPageToken === '') ? null : (
         <Pager
@@ -99,14 +114,13 @@ export function Pager({
 
 /** Polls one page of the list. The previous result stays visible until a new one arrives. */
 function useSwarmPage(order: Order, filter: string, pageToken: string) {
-  const [found, setFound] = useState<ListedSwarms | null>(null)
+  const [found, setFound] = useState<SwarmPage | null>(null)
   const [problem, setProblem] = useState('')
   useEffect(() => {
     let timer = 0
     let ended = false
     const poll = async (): Promise<void> => {
-      const request = { pageSize: PAGE_SIZE, order: SORT_ORDERS[order], filter, pageToken }
-      const result = await listSwarms(request).catch((error: Error) => error)
+      const result = await fetchSwarmPage(order, filter, pageToken).catch((error: Error) => error)
       if (ended) return
       setProblem(result instanceof Error ? result.message : '')
       if (!(result instanceof Error)) setFound(result)
@@ -121,54 +135,88 @@ function useSwarmPage(order: Order, filter: string, pageToken: string) {
   return { found, problem }
 }
 
-function SwarmListPage({ found, filtered }: { found: ListedSwarms; filtered: boolean }) {
+/** The first page also has the swarms that match only by the agent's names. */
+async function fetchSwarmPage(order: Order, filter: string, pageToken: string): Promise<SwarmPage> {
+  const text = filter.toLowerCase()
+  const hashes = allTorrents()
+    .filter(({ name }) => text !== '' && name.toLowerCase().includes(text))
+    .flatMap(swarmHashesOf)
+  const [page, known] = await Promise.all([
+    listSwarms({ pageSize: PAGE_SIZE, order: SORT_ORDERS[order], filter, pageToken }),
+    findSwarms(hashes.slice(0, MAX_LOOKED_UP_SWARMS).map(hexToBase64)),
+  ])
+  const more = known.filter((swarm) => !matchesOnTracker(swarm, text))
+  return {
+    ...page,
+    swarms: pageToken === '' ? [...page.swarms, ...more] : page.swarms,
+    totalCount: page.totalCount + more.length,
+    isIncomplete: hashes.length > MAX_LOOKED_UP_SWARMS,
+  }
+}
+
+function SwarmListPage({ found, order, filtered }: { found: SwarmPage; order: Order; filtered: boolean }) {
   const t = clusterMessages.value
-  if (found.totalCount === 0)
+  if (found.totalCount === 0 && !found.isIncomplete)
     return <p class="placeholder">{filtered ? messages.value.noResults : t.noSwarms}</p>
+  const swarms = nameSwarms(found.swarms, allTorrents()).sort(COMPARATORS[order])
+  const { name, size } = messages.value.columns
   return (
     <>
       <p class="details">{t.swarmCount(formatNumber(found.totalCount))}</p>
-      <ul class="rows" aria-label={t.swarms}>
-        {found.swarms.map(({ infoHash, seeders, leechers, completed, publication }) => (
-          <li key={infoHash}>
-            <a
-              class="name"
-              href={routeToFragment({ screen: 'cluster', part: 'swarms', selected: base64ToHex(infoHash) })}
-            >
-              <bdi>{publication?.name ?? base64ToHex(infoHash)}</bdi>
-            </a>
-            <span class="details">
-              {publication ? <span>{formatBytes(Number(publication.sizeBytes), language.value)}</span> : null}
-              <span>{t.seeders(formatNumber(seeders))}</span>
-              <span>{t.leechers(formatNumber(leechers))}</span>
-              <span>{t.completed(formatNumber(completed))}</span>
-              <SwarmHash infoHash={base64ToHex(infoHash)} swarms={found.swarms} />
-            </span>
-          </li>
-        ))}
-      </ul>
+      {found.isIncomplete && <p class="note">{t.tooManyMatches(MAX_LOOKED_UP_SWARMS)}</p>}
+      {isWideScreen.value ? (
+        <DataTable
+          label={t.swarms}
+          rows={swarms}
+          keyOf={({ hex }) => hex}
+          columns={{
+            'swarm-name': [name, 'text', linkTo],
+            'swarm-size': [size, 'numeric', sizeOf],
+            'swarm-seeders': [t.columns.seeders, 'numeric', ({ seeders }) => formatNumber(seeders)],
+            'swarm-leechers': [t.columns.leechers, 'numeric', ({ leechers }) => formatNumber(leechers)],
+            'swarm-completed': [t.columns.completed, 'numeric', ({ completed }) => formatNumber(completed)],
+            'swarm-hash': [t.columns.infoHash, 'text', hashOf],
+          }}
+        />
+      ) : (
+        <ul class="rows" aria-label={t.swarms}>
+          {swarms.map((swarm) => (
+            <li key={swarm.hex}>
+              {linkTo(swarm)}
+              <span class="details">
+                <SwarmFacts swarm={swarm} />
+              </span>
+            </li>
+          ))}
+        </ul>
+      )}
     </>
   )
 }
 
-/**
- * Shows a swarm's info-hash, and which of a hybrid torrent's two it is. The pairs come from the tracker's
- * registry, for the given swarms, and from the torrents of the agent that serves the web UI.
- */
-export function SwarmHash({ infoHash, swarms }: { infoHash: string; swarms: ListedSwarms['swarms'] }) {
-  const pairs = [
-    ...swarms.flatMap((swarm) =>
-      swarm.hybridInfoHashV1 ? [[base64ToHex(swarm.hybridInfoHashV1), base64ToHex(swarm.infoHash)]] : [],
-    ),
-    ...hybridHashPairs.value,
-  ]
-  const version = (pairs.find((pair) => pair.includes(infoHash))?.indexOf(infoHash) ?? -1) + 1
+export function SwarmFacts({ swarm }: { swarm: NamedSwarm }) {
+  const t = clusterMessages.value
   return (
-    <span class="swarm-hash">
-      {version > 0 && <b>{clusterMessages.value.hybrid(version)}</b>} <code>{infoHash}</code>
-    </span>
+    <>
+      {swarm.sizeBytes !== null && <span>{sizeOf(swarm)}</span>}
+      <span>{t.seeders(formatNumber(swarm.seeders))}</span>
+      <span>{t.leechers(formatNumber(swarm.leechers))}</span>
+      <span>{t.completed(formatNumber(swarm.completed))}</span>
+      {hashOf(swarm)}
+    </>
   )
 }
 
-const base64ToHex = (base64: string): string =>
-  Array.from(atob(base64), (one) => one.charCodeAt(0).toString(16).padStart(2, '0')).join('')
+const linkTo = ({ hex, name }: NamedSwarm) => (
+  <a class="name" title={name} href={routeToFragment({ screen: 'cluster', part: 'swarms', selected: hex })}>
+    <bdi>{name || hex}</bdi>
+  </a>
+)
+
+const sizeOf = ({ sizeBytes }: NamedSwarm) => sizeBytes !== null && formatBytes(sizeBytes, language.value)
+
+const hashOf = ({ hex, hybridVersion }: NamedSwarm) => (
+  <span class="swarm-hash">
+    <code>{hex}</code> {hybridVersion > 0 && <b>{clusterMessages.value.hybrid(hybridVersion)}</b>}
+  </span>
+)

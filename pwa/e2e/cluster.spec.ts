@@ -8,10 +8,12 @@ import { expect, type Page } from '@playwright/test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
-import { checkAccessibility } from './support/accessibility.ts'
-import { startCluster } from './support/agent.ts'
+import { assertNoCoveredControls, checkAccessibility } from './support/accessibility.ts'
+import { type Agent, startCluster } from './support/agent.ts'
+import { addSeries, connectTo } from './support/library.ts'
+import { openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'
-import { PHONE } from './support/testbed.ts'
+import { DESKTOP, PHONE } from './support/testbed.ts'
 
 const INFO_HASH = '0123456789abcdef0123456789abcdef01234567'
 /** A BEP 15 connect request: protocol ID, action and transaction ID. */
@@ -20,9 +22,9 @@ const UDP_CONNECT_REQUEST = Buffer.from('0000041727101980000000000000002a', 'hex
 const fetchHttpStatus = async (http: number, path: string): Promise<number> =>
   (await fetch(`http://127.0.0.1:${http}${path}`)).status
 
-const announce = (http: number, port: number): Promise<unknown> =>
+const announce = (http: number, port: number, infoHash = INFO_HASH): Promise<unknown> =>
   fetch(
-    `http://127.0.0.1:${http}/announce?info_hash=${INFO_HASH.replace(/../g, '%$&')}&event=started&left=5000000` +
+    `http://127.0.0.1:${http}/announce?info_hash=${infoHash.replace(/../g, '%$&')}&event=started&left=5000000` +
       `&peer_id=-qB5140-${String(port).padStart(12, '0')}&port=${port}&downloaded=1000000&compact=1`,
   ).then((response) => response.text())
 
@@ -40,8 +42,13 @@ async function confirmAction(page: Page, action: string, choice: string): Promis
   await page.getByRole('button', { name: action }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel(choice).check()
+  await assertNoCoveredControls(page, action)
   await dialog.getByRole('button', { name: action }).click()
 }
+
+/** Publishes a new file. Returns its decoded magnet link, or the error while the agent restarts. */
+const linkOfNewTorrent = (agent: Agent): Promise<string> =>
+  agent.publishRandom(`${Date.now()}.bin`, 1024).then(decodeURIComponent, String)
 
 const degradedWithout = (name: string): string =>
   `Degraded: 2 of 3 replicas are available. Unavailable: ${name}.`
@@ -157,6 +164,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   await page.getByRole('button', { name: 'Start' }).click()
   await expect(role('Follower')).toBeVisible()
   expect(await udpConnectResponseLength(udp!)).toBe(16)
+  await expect.poll(() => linkOfNewTorrent(agent)).toContain(`:${udp}/announce`)
 
   // Announce to another replica, so that the peer arrives here by replication.
   await announce([...httpPorts.values()].find((each) => each !== port)!, 7001)
@@ -184,7 +192,7 @@ test('after a plain skep start, manages passkeys, labels a hybrid torrent and fr
   writeFileSync(join(agent.downloads, 'both.txt'), 'Dear bees')
   await agent.run('publish', '--version', 'hybrid', join(agent.downloads, 'both.txt'))
   const page = await testbed.openPage(agent.url, PHONE)
-  await page.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(page, 'Network')
   await expect(page.getByText('set SKEP_AGENT_PORT_MAPPING to on')).toBeVisible()
   await page.getByRole('link', { name: 'Cluster' }).click()
   await page.getByRole('link', { name: 'Swarms' }).click()
@@ -204,4 +212,54 @@ test('after a plain skep start, manages passkeys, labels a hybrid torrent and fr
   await dialog.getByRole('button', { name: 'Inject a fault' }).click()
   await expect(page.getByText(/^Fault injected into/)).toBeVisible()
   await expect(page.getByText(/is the only replica/)).toBeHidden()
+  await expect(page.getByRole('navigation', { name: 'Replicas' })).toContainText('Unreachable')
+})
+
+test('names and finds the swarms of torrents that only the agent knows', async ({ testbed }) => {
+  const { agent } = await startCluster(testbed, {}, 1)
+  const client = await connectTo(agent)
+  testbed.defer(() => client.close())
+  const infoHash = await addSeries(client)
+  const page = await testbed.openPage(agent.url, DESKTOP)
+  await page.getByRole('link', { name: 'Cluster' }).click()
+  await page.getByRole('link', { name: 'Configuration' }).click()
+  const http = Number(await page.getByText('HTTP port').locator('+ dd').textContent())
+  for (const hash of [infoHash, INFO_HASH]) await announce(http, 7001, hash)
+  await page.getByRole('link', { name: 'Swarms' }).click()
+  const links = page.getByRole('table', { name: 'Swarms' }).getByRole('link')
+  await page.getByLabel('Sort by').selectOption('Name')
+  await expect(links).toHaveText(['The Apiary', INFO_HASH])
+  await expect(page.getByRole('row', { name: 'The Apiary' })).toContainText('1.9 GiB')
+  await page.getByRole('searchbox').fill('APIA')
+  await expect(links).toHaveText(['The Apiary'])
+  await expect(page.getByText('1 swarm', { exact: true })).toBeVisible()
+  await links.click()
+  await expect(page.getByRole('heading', { name: 'The Apiary' })).toBeVisible()
+  await expect(page.getByRole('row', { name: '127.0.0.1:7001' })).toContainText('qBittorrent 5.1.4')
+  await checkAccessibility(
+    testbed,
+    agent.url,
+    async () => ['#/cluster/swarms', `#/cluster/swarms/${infoHash}`],
+    true,
+  )
+})
+
+test('shows a stopped single replica, and new links name its new ports', async ({ testbed }) => {
+  const { agent } = await startCluster(testbed, {}, 1)
+  const page = await testbed.openPage(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Cluster' }).click()
+  await page.getByRole('link', { name: 'Configuration' }).click()
+  await confirmAction(page, 'Stop', 'Standby: you can start it again here')
+  const id = page.getByRole('textbox', { name: /^ID/ })
+  await id.waitFor()
+  expect.soft(await id.getAttribute('placeholder')).toBe('1')
+  expect.soft(await page.locator('.health').textContent()).toMatch(/ is stopped\./)
+  const [udp, http] = await freePorts(2)
+  await page.getByLabel('UDP port').fill(String(udp))
+  await page.getByLabel('HTTP port').fill(String(http))
+  await page.getByRole('button', { name: 'Save' }).click()
+  await expect(page.getByText('Saved')).toBeVisible()
+  await page.getByRole('button', { name: 'Start' }).click()
+  await expect.poll(() => linkOfNewTorrent(agent)).toContain(`:${udp}/announce`)
+  await expect(page.getByText(/is the only replica/)).toBeVisible()
 })

@@ -3,7 +3,7 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from '@playwright/test'
-import { assertNoOverflow } from './support/accessibility.ts'
+import { assertNoCoveredControls, assertNoOverflow, checkCurrentScreen } from './support/accessibility.ts'
 import { test } from './support/test.ts'
 import { PHONE } from './support/testbed.ts'
 
@@ -11,8 +11,7 @@ test('publishes a private hybrid torrent with custom trackers and piece size', a
   const agent = await testbed.startAgent()
   writeFileSync(join(agent.downloads, 'mine.txt'), 'Dear bees')
   const page = await testbed.openPage(agent.url, PHONE)
-  await page.getByRole('link', { name: 'Add' }).click()
-  await page.getByRole('link', { name: 'Publish' }).click()
+  await page.getByRole('link', { name: 'Share' }).click()
   await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
   await page.getByRole('button', { name: 'Choose: mine.txt' }).click()
   await page.getByLabel('Private').check()
@@ -21,7 +20,9 @@ test('publishes a private hybrid torrent with custom trackers and piece size', a
   await expect(page.getByLabel('Format')).toHaveValue('v1')
   await page.getByLabel('Format').selectOption('hybrid')
   await assertNoOverflow(page)
-  await page.getByRole('button', { name: 'Publish' }).click()
+  await assertNoCoveredControls(page, 'the share form')
+  await page.getByRole('button', { name: 'Share' }).click()
+  await page.getByRole('link', { name: 'Show the torrent' }).click()
   await expect(page.getByRole('heading', { name: 'mine.txt' })).toBeVisible()
   await page.getByRole('link', { name: 'Trackers' }).click()
   await expect(page.getByText('http://tracker.invalid')).toBeVisible()
@@ -34,6 +35,27 @@ test('publishes a private hybrid torrent with custom trackers and piece size', a
   await page.getByLabel('Include all tracker URLs').click()
   await expect(page.getByText('can use your passkey')).toBeVisible()
   await expect(link).toHaveValue(/KEY/)
+})
+
+test('says the same as the CLI about who can reach a shared folder and what was skipped', async ({
+  testbed,
+}) => {
+  const agent = await testbed.startAgent()
+  const folder = join(agent.downloads, 'photos')
+  mkdirSync(folder)
+  for (const name of ['hive.jpg', '.secret']) writeFileSync(join(folder, name), name)
+  const page = await testbed.openPage(agent.url, PHONE, { bypassCSP: true })
+  await page.getByRole('link', { name: 'Share' }).click()
+  await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
+  await page.getByRole('button', { name: 'Choose: photos' }).click()
+  await page.getByRole('button', { name: 'Share' }).click()
+  await expect(page.getByRole('textbox', { name: 'Magnet link' })).toHaveValue(/dn=photos/)
+  await expect(page.locator(':focus').getByRole('listitem')).toHaveText([
+    "Only programs on the agent's machine can download with this link.",
+    'It is not announced on the public DHT.',
+    'Skipped hidden files, system files and links: .secret',
+  ])
+  await checkCurrentScreen(page, 'the shared link')
 })
 
 test('moves and verifies files, and logs the move', async ({ testbed }) => {

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { expect } from '@playwright/test'
 import type { Settings } from '@skep/wire/agent/control.ts'
 import { addLibrary, addSeries, connectTo } from './support/library.ts'
+import { openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, PHONE } from './support/testbed.ts'
 
@@ -48,6 +49,44 @@ test('the table shows 20 rows, sorts, filters, and acts on a selection by menu a
   await expect(page.getByRole('button', { name: /^iso 5/ })).toBeVisible()
   // The selected torrents have left the filter, so no action may apply to them.
   await expect(page.getByRole('button', { name: 'Remove' })).toBeDisabled()
+})
+
+test('columns fit their text, and keep a width that was set by mouse or keyboard', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  await agent.run(
+    'add',
+    '--category',
+    'Lectures and conference talks',
+    `magnet:?xt=urn:btih:${'1'.repeat(40)}&dn=Talk`,
+  )
+  await agent.publishRandom('song.bin', 1 << 16)
+  const page = await testbed.openPage(agent.url, DESKTOP, { locale: 'es' })
+  await page.getByRole('button', { name: 'Columnas' }).click()
+  await page.getByRole('checkbox').first().waitFor()
+  for (const checkbox of await page.getByRole('checkbox').all()) await checkbox.check()
+  await page.keyboard.press('Escape')
+  const cutTexts = (): Promise<string[]> =>
+    page.evaluate(`[...document.querySelectorAll('th, th button, td')]
+      .filter((cell) => cell.scrollWidth > cell.clientWidth).map((cell) => cell.textContent)`)
+  expect(await cutTexts()).toEqual([])
+
+  const heading = page.getByRole('columnheader', { name: 'Estado' })
+  const widthOf = async (): Promise<number> => Math.round((await heading.boundingBox())!.width)
+  const automatic = await widthOf()
+  const { x, y } = (await heading.locator('.resize-handle').boundingBox())!
+  await page.mouse.move(x + 3, y + 3)
+  await page.mouse.down()
+  await page.mouse.move(x + 3 - 60, y + 3)
+  await page.mouse.up()
+  await expect.poll(widthOf).toBe(automatic - 60)
+  expect(await cutTexts()).not.toEqual([])
+  await expect(heading).not.toHaveAttribute('aria-sort')
+  await heading.getByRole('button').press('ArrowRight')
+  await expect.poll(widthOf).toBe(automatic - 44)
+  await page.reload()
+  await expect.poll(widthOf).toBe(automatic - 44)
+  await heading.locator('.resize-handle').dblclick()
+  await expect.poll(widthOf).toBe(automatic)
 })
 
 test('selects one season of 120 files, edits trackers, and shares the torrent', async ({ testbed }) => {
@@ -103,15 +142,18 @@ test('changes agent settings, and adds links with options while offline', async 
   const folder = join(agent.downloads, 'films')
   mkdirSync(folder)
   const page = await testbed.openPage(agent.url, PHONE)
-  await page.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(page, 'Folders')
   const enter = async (label: string, text: string): Promise<void> => {
     await page.getByLabel(label, { exact: true }).first().fill(text)
     await page.keyboard.press('Enter')
   }
   await enter('Downloads', '/not/allowed')
   await expect(page.getByRole('alert').filter({ hasText: '/not/allowed' })).toBeVisible()
+  await openSettings(page, 'Limits')
+  await page.getByRole('group', { name: 'Queue' }).waitFor()
   await enter('Upload speed', '1.25 MiB')
   await enter('Active downloads', '3')
+  await openSettings(page, 'Network')
   await page.getByLabel('Encryption').selectOption('require')
   await expect
     .poll(() => client.request({ command: 'settings' }) as Promise<Settings>)
@@ -158,7 +200,7 @@ test('edits categories, replaces a passkey in all torrents, and moves nothing by
   await page.keyboard.press('Escape')
   await page.getByRole('row', { name: /1{40}/ }).getByText('Paused').click()
 
-  await page.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(page, 'Folders')
   await page.getByLabel('New category').fill('films')
   await page.keyboard.press('Enter')
   await page.getByRole('textbox', { name: 'films' }).fill('cinema')
@@ -170,6 +212,7 @@ test('edits categories, replaces a passkey in all torrents, and moves nothing by
     .poll(async () => (await client.request({ command: 'list' })).agent.categories)
     .toEqual([{ name: 'films', folder: join(agent.downloads, 'cinema') }])
 
+  await openSettings(page, 'Seeding')
   await page.getByLabel('New passkey').fill('new-passkey')
   for (const [passkey, outcome] of [
     ['mistyped-passkey', 'No torrent has the old passkey'],

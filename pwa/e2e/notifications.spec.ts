@@ -6,6 +6,7 @@ import { type BrowserContext, expect, type Page } from '@playwright/test'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { startPushService } from '@skep/testing/push-service.ts'
+import { openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'
 import { PHONE, type Testbed } from './support/testbed.ts'
 
@@ -98,7 +99,7 @@ test('notifies of a completed download, opens the torrent on a click and deletes
     pushManagerStub(service.subscription('localhost')),
   )
   const deliver = await createPushSender(page.context(), page)
-  await page.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(page, 'App')
   await page.getByLabel('Enable notifications on this device').check()
   await page.getByRole('button', { name: 'Send a test' }).click()
   await expect(page.getByText('Test notification sent')).toBeVisible()

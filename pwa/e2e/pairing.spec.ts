@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'
 import { type Agent, startCluster } from './support/agent.ts'
+import { openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, PHONE } from './support/testbed.ts'
 import { uploadLargeTorrent } from './support/upload.ts'
@@ -13,7 +14,7 @@ const createCrossSiteOffer = async (agent: Agent): Promise<{ address: string; co
   JSON.parse(await agent.run('pair', '--json', '--url', agent.origin.replace('127.0.0.1', 'localhost')))
 
 async function addAgent(page: Page, url: string, code?: string): Promise<void> {
-  await page.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(page, 'Devices')
   await page.getByLabel('Agent URL').fill(url)
   if (code !== undefined) await page.getByLabel('Pairing code').fill(code)
   await page.getByRole('button', { name: 'Pair agent' }).click()
@@ -37,7 +38,7 @@ test('pairs a device by a single-use URL or code, and locks out a revoked device
   await other.getByLabel('Code').fill(`${code.slice(0, 4)} ${code.slice(4).toLowerCase()}`)
   await other.getByRole('button', { name: 'Connect' }).click()
   await expect(other.getByText('mine.bin')).toBeVisible()
-  await other.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(other, 'Devices')
   const [lost] = JSON.parse(await agent.run('devices', '--json')) as { name: string }[]
   await other.getByRole('button', { name: `Revoke: ${lost!.name}`, exact: true }).click()
   await other.getByRole('dialog').getByRole('button', { name: 'Revoke' }).click()
@@ -113,7 +114,7 @@ test("plays another agent's media and shows its cluster, and forgets it after a 
   await page.goto(JSON.parse(await home.run('pair', '--json')).address)
   await expect(page.getByLabel('Pairing code')).toHaveValue('')
   await Promise.all([page.waitForEvent('load'), page.getByRole('button', { name: 'Show: home' }).click()])
-  await page.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(page, 'Devices')
   await page.getByRole('button', { name: 'Remove: work' }).click()
   await expect(page.getByRole('button', { name: 'Show: work' })).toHaveCount(0)
   await expect(page.getByRole('link', { name: 'All agents' })).toHaveCount(0)

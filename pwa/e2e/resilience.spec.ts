@@ -1,6 +1,6 @@
 // Tests lost and delayed messages, offline use, two tabs, and an update of the web UI.
 
-import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, type Page, type WebSocketRoute } from '@playwright/test'
 import type { MessageFromAgent } from '@skep/wire/agent/control.ts'
@@ -52,6 +52,27 @@ test('shows the last state while offline, and runs queued commands after reconne
   await agent.start()
   await expect(page.getByRole('button', { name: 'Resume: song.bin' })).toBeVisible()
   expect(await firstTorrentState(agent)).toBe('paused')
+})
+
+test('a queued command does not run on another agent that has the same address and token', async ({
+  testbed,
+}) => {
+  const agent = await testbed.startAgent()
+  const page = await testbed.openPage(agent.url, PHONE)
+  await expect(page.getByText('No torrents')).toBeVisible()
+  await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
+  await page.getByRole('link', { name: 'Add' }).click()
+  await page.getByLabel(/Magnet link/).fill('1'.repeat(40))
+  agent.kill()
+  await expect(page.getByText('No connection to the agent')).toBeVisible()
+  await page.getByRole('button', { name: 'Download' }).click()
+  await expect(page.getByText('1 torrent will be added')).toBeVisible()
+  await page.reload()
+  for (const name of readdirSync(agent.dataDir))
+    if (name !== 'control-token') rmSync(join(agent.dataDir, name), { recursive: true })
+  await agent.start()
+  await expect(page.getByText(/meant for another agent/)).toBeVisible()
+  expect(await firstTorrentState(agent)).toBe('gone')
 })
 
 test('reports a queued command that fails after reconnecting', async ({ testbed }) => {

@@ -58,6 +58,9 @@ async function addSampleTorrents(agent: Agent, seeder: Agent): Promise<void> {
   await seeder.run('limit', '--up', '900kB')
   for (const [name, megabytes] of SEEDED_SAMPLES)
     await agent.publish(createSparseFile(agent.downloads, name, megabytes))
+  const recordings = join(agent.downloads, 'Field recordings')
+  mkdirSync(recordings)
+  for (const name of ['Dawn.flac', '.DS_Store']) createSparseFile(recordings, name, 1)
   const photos = join(seeder.downloads, 'Photographs of the summer')
   mkdirSync(photos)
   for (const month of ['June', 'July', 'August']) createSparseFile(photos, `${month}.zip`, 21)
@@ -105,7 +108,13 @@ const SCREENS = {
   options: 'torrent/options',
   add: '#/add/',
   publish: '#/publish',
+  speed: '#/speed',
   settings: '#/settings',
+  folders: '#/settings/folders',
+  seeding: '#/settings/seeding',
+  network: '#/settings/network',
+  app: '#/settings/app',
+  devices: '#/settings/devices',
   cluster: '#/cluster',
   plots: '#/cluster/',
   replica: '#/cluster/configuration',
@@ -143,9 +152,6 @@ async function chooseFromMenu(page: Page, name: string): Promise<void> {
   await page.getByRole('menuitem', { name }).click()
 }
 
-const scrollTo = (page: Page, name: string): Promise<void> =>
-  page.getByRole('group', { name, exact: true }).evaluate((group) => group.scrollIntoView())
-
 /** The dialogs and the lower parts of screens, each with its screen and the steps that show it. */
 const DETAILS: Record<string, readonly [Screen, (page: Page) => Promise<unknown>]> = {
   menu: ['files', (page) => click(page, 'More')],
@@ -163,10 +169,16 @@ const DETAILS: Record<string, readonly [Screen, (page: Page) => Promise<unknown>
       await click(page, 'Season 2')
     },
   ],
-  queue: ['settings', (page) => scrollTo(page, 'Queue')],
-  folders: ['settings', (page) => scrollTo(page, 'Folders')],
-  network: ['settings', (page) => scrollTo(page, 'Replace a passkey')],
-  'remove-category': ['settings', (page) => click(page, 'Remove category')],
+  shared: [
+    'publish',
+    async (page) => {
+      await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
+      await click(page, 'Choose: Field recordings')
+      await click(page, 'Share')
+      await page.getByLabel('Magnet link', { exact: true }).waitFor()
+    },
+  ],
+  'remove-category': ['folders', (page) => click(page, 'Remove category')],
   stop: ['replica', (page) => click(page, 'Stop')],
   fault: ['replica', (page) => click(page, 'Inject a fault')],
   passkeys: [

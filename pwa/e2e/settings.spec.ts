@@ -4,6 +4,7 @@ import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from '@playwright/test'
 import { assertNoOverflow } from './support/accessibility.ts'
+import { openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'
 import { PHONE } from './support/testbed.ts'
 
@@ -30,7 +31,7 @@ test('browser settings still work when the agent cannot access its settings file
   // A directory at this path makes saving fail.
   mkdirSync(path)
   const page = await testbed.openPage(agent.url, PHONE)
-  await page.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(page, 'App')
   await expect(page.getByText(/^Failed: /)).toBeVisible()
   await page.getByLabel('Language').selectOption('Español')
   await expect(page.getByRole('heading', { name: 'Ajustes' })).toBeVisible()
@@ -39,9 +40,11 @@ test('browser settings still work when the agent cannot access its settings file
 test('the settings say why peers cannot connect, in both languages', async ({ testbed }) => {
   const agent = await testbed.startAgent()
   const page = await testbed.openPage(agent.url, PHONE)
-  await page.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(page, 'Network')
   await expect(page.getByRole('group', { name: 'Incoming connections' })).toContainText('only on loopback')
+  await openSettings(page, 'App')
   await page.getByLabel('Language').selectOption('Español')
+  await page.getByRole('link', { name: 'Red', exact: true }).click()
   await expect(page.getByRole('group', { name: 'Conexiones entrantes' })).toContainText(
     'Cambia --listen-host',
   )
@@ -55,7 +58,7 @@ test('the data saver requests fewer updates, loses none and survives a reload', 
   page.on('websocket', (socket) => socket.on('framesent', ({ payload }) => frames.push(String(payload))))
   await page.goto(agent.url)
   await expect(page.getByText('one.bin')).toBeVisible()
-  await page.getByRole('link', { name: 'Settings' }).click()
+  await openSettings(page, 'App')
   await page.getByLabel('Data saver').check()
   await page.getByRole('link', { name: 'Transfers' }).click()
   await agent.publishRandom('two.bin', 1 << 16)

@@ -8,6 +8,7 @@ import {
   assertNoCoveredControls,
   assertNoOverflow,
   checkAccessibility,
+  checkCurrentScreen,
   waitForScreen,
 } from './support/accessibility.ts'
 import { test } from './support/test.ts'
@@ -18,7 +19,10 @@ import { uploadLargeTorrent } from './support/upload.ts'
 async function listScreens(page: Page, name: string): Promise<string[]> {
   const torrent = await page.getByRole('link', { name }).getAttribute('href')
   const parts = ['peers', 'trackers', 'info', 'log', 'options'].map((part) => `${torrent}/${part}`)
-  return ['#/transfers', '#/add/', '#/publish', '#/settings', '#/agents', torrent!, ...parts]
+  const settings = ['limits', 'folders', 'seeding', 'network', 'app', 'devices'].map(
+    (name) => `#/settings/${name}`,
+  )
+  return ['#/transfers', '#/add/', '#/publish', '#/speed', ...settings, '#/agents', torrent!, ...parts]
 }
 
 test('downloads a magnet link from another agent on a phone', async ({ testbed }) => {
@@ -31,6 +35,12 @@ test('downloads a magnet link from another agent on a phone', async ({ testbed }
   await expect(page.getByRole('heading', { name: 'film.bin' })).toBeVisible()
   await expect(page.getByText('Seeding')).toBeVisible()
   expect(await page.evaluate('location.href')).not.toContain('token')
+  // The agent has recorded the rates while the speed screen was closed.
+  await page.getByRole('link', { name: 'Speed' }).click()
+  await expect(page.getByText(/^Peak .*iB\/s/)).toHaveCount(1)
+  for (const title of ['Since the agent started', 'All torrents in the list'])
+    await expect(page.locator('.card', { hasText: title })).toContainText('Downloaded4.0 MiB')
+  await expect(page.locator('.card', { hasText: 'Disk' })).toContainText(/Free disk space\d/)
 })
 
 test('adds several pasted links, and shows the errors of an invalid link and of a web seed', async ({
@@ -146,6 +156,23 @@ test('no control covers another on a phone while a removal can be undone', async
   await page.getByRole('button', { name: 'Pause: kept.bin' }).click()
   await expect(page.getByRole('button', { name: 'Resume: kept.bin' })).toBeVisible()
   expect(existsSync(join(agent.downloads, 'kept.bin'))).toBe(true)
+})
+
+test('no control of a menu or dialog is covered on a phone', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  await agent.publishRandom('song.bin', 1 << 16)
+  const page = await testbed.openPage(agent.url, PHONE, { bypassCSP: true })
+  await page.getByText('song.bin').click()
+  for (const name of ['Category', 'Move files', 'Labels, limits', 'Share']) {
+    await page.getByRole('button', { name: 'More' }).click()
+    await page.getByRole('menuitem', { name }).waitFor()
+    await assertNoCoveredControls(page, 'the menu')
+    await page.getByRole('menuitem', { name }).click()
+    await page.getByRole('dialog', { name: 'song.bin' }).waitFor()
+    await page.locator('[aria-busy=true]').waitFor({ state: 'detached' })
+    await checkCurrentScreen(page, name)
+    await page.keyboard.press('Escape')
+  }
 })
 
 test('pauses several selected torrents while another one is open', async ({ testbed }) => {

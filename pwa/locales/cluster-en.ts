@@ -133,6 +133,20 @@ export const clusterEn = {
   neverUsed: 'never used',
   expires: (date: string) => `expires ${date}`,
   revoke: 'Revoke',
+  isStopped: (name: string) => `${name} is stopped. You can start it under Configuration.`,
+  automaticId: 'Automatic',
+  columns: {
+    seeders: 'Seeders',
+    leechers: 'Leechers',
+    completed: 'Completed',
+    infoHash: 'Info-hash',
+    address: 'Address',
+    client: 'Client',
+    left: 'Left',
+    peerId: 'Peer ID',
+  },
+  tooManyMatches: (n: number) =>
+    `Only ${n} of the agent's matching torrents were looked up. Enter more of the name.`,
 }
 
 export type ClusterMessages = typeof clusterEn

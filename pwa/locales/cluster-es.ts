@@ -134,4 +134,18 @@ export const clusterEs: ClusterMessages = {
   neverUsed: 'sin usar',
   expires: (date) => `caduca el ${date}`,
   revoke: 'Revocar',
+  isStopped: (name: string) => `${name} está detenida. Puedes iniciarla en Configuración.`,
+  automaticId: 'Automático',
+  columns: {
+    seeders: 'Semillas',
+    leechers: 'Descargando',
+    completed: 'Completadas',
+    infoHash: 'Info-hash',
+    address: 'Dirección',
+    client: 'Cliente',
+    left: 'Restante',
+    peerId: 'ID del par',
+  },
+  tooManyMatches: (n: number) =>
+    `Solo se han buscado ${n} de los torrents coincidentes del agente. Escribe más del nombre.`,
 }

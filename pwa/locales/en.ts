@@ -93,6 +93,7 @@ export const en = {
   goalReached: 'Goal reached',
   forced: (state: string) => `${state} (forced)`,
   selectedOf: (n: number, all: number) => `${n} of ${all} selected`,
+  speed: 'Speed',
 }
 
 export type Messages = typeof en

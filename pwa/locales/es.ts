@@ -96,4 +96,5 @@ export const es: Messages = {
   goalReached: 'Objetivo cumplido',
   forced: (state) => `${state} (forzado)`,
   selectedOf: (n, all) => `Selección: ${n} de ${all}`,
+  speed: 'Velocidad',
 }

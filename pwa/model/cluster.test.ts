@@ -159,6 +159,14 @@ test('reports dead and partitioned replicas as degraded, and a lost majority as 
   assert.equal(stateOf('ROLE_LEADER', 'cut', 'cut'), 'no-quorum')
 })
 
+test('reports a replica that knows no members as stopped or starting, and remembers its number', () => {
+  const earlier = threeReplicas('ROLE_LEADER')
+  const alone = (state: string) => instancesFromStatuses(new Map([['r0', { state }]]), earlier)
+  assert.equal(healthOf(alone('STATE_STOPPED')).state, 'stopped')
+  assert.equal(healthOf(alone('STATE_STARTING')).state, 'starting')
+  assert.equal(alone('STATE_STOPPED')[0]!.number, 1)
+})
+
 test('predicts that stopping a second replica loses the quorum', () => {
   const degraded = threeReplicas('ROLE_LEADER', 'connected', null)
   assert.equal(healthWithout(degraded, 'r1').state, 'no-quorum')

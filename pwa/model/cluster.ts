@@ -79,8 +79,14 @@ export type Instance = {
   readonly diskBytes: number | null
 }
 
-/** Returns the replicas, sorted by number. `statuses` maps names to responses, with null for no response. */
-export function instancesFromStatuses(statuses: ReadonlyMap<string, Status | null>): Instance[] {
+/**
+ * Returns the replicas, sorted by number. `statuses` maps names to responses, with null for no response. A
+ * stopped replica does not report its number, which is then taken from the `earlier` result.
+ */
+export function instancesFromStatuses(
+  statuses: ReadonlyMap<string, Status | null>,
+  earlier: readonly Instance[] = [],
+): Instance[] {
   const all = [...statuses.values()].filter((status) => status !== null)
   const running = all.filter(({ state }) => !INACTIVE_STATES.test(state ?? ''))
   // A stopped replica's view of the others is stale.
@@ -107,7 +113,7 @@ export function instancesFromStatuses(statuses: ReadonlyMap<string, Status | nul
       return {
         name: member.name,
         id: member.id,
-        number: member.number ?? 0,
+        number: member.number ?? earlier.find(({ name }) => name === member.name)?.number ?? 0,
         status,
         isVoter: member.voter === true,
         isAvailable: reachable.includes(member.name),
@@ -131,6 +137,16 @@ export function instancesFromStatuses(statuses: ReadonlyMap<string, Status | nul
     .sort((a, b) => a.number - b.number || a.name.localeCompare(b.name))
 }
 
+/** Returns what is still known about a replica when no replica responds. */
+export const asUnreachable = (instance: Instance): Instance => ({
+  ...instance,
+  role: 'lost',
+  isAvailable: false,
+  status: null,
+  lag: null,
+  lastContactSeconds: null,
+})
+
 /** A member that does not respond to the web UI still counts while its last message is newer than this. */
 const MAX_SILENCE_MS = 3000
 
@@ -145,7 +161,7 @@ const reachableFrom = (view: Status, statuses: ReadonlyMap<string, Status | null
     .map(({ name }) => name)
 
 export type Health = {
-  readonly state: 'healthy' | 'degraded' | 'electing' | 'no-quorum'
+  readonly state: 'healthy' | 'degraded' | 'electing' | 'no-quorum' | 'stopped' | 'starting'
   /** The leader's name, or empty. */
   readonly leader: string
   readonly voters: number
@@ -164,14 +180,19 @@ export function healthOf(instances: readonly Instance[]): Health {
   const leader = instances.find(({ role }) => role === 'leader')?.name ?? ''
   const unavailable = instances.filter(({ isAvailable }) => !isAvailable).map(({ name }) => name)
   // A leader that has lost its majority keeps its role for a moment, but cannot commit.
+  // Only a running replica reports the members.
   const state =
-    available < quorum
-      ? 'no-quorum'
-      : leader === ''
-        ? 'electing'
-        : unavailable.length > 0
-          ? 'degraded'
-          : 'healthy'
+    voters.length === 0
+      ? instances.some(({ role }) => role === 'stopped')
+        ? 'stopped'
+        : 'starting'
+      : available < quorum
+        ? 'no-quorum'
+        : leader === ''
+          ? 'electing'
+          : unavailable.length > 0
+            ? 'degraded'
+            : 'healthy'
   return { state, leader, voters: voters.length, available, quorum, unavailable }
 }
 

@@ -63,7 +63,7 @@ test('finds every pasted link', () => {
 test('every route round-trips through its URL fragment', () => {
   const routes: Route[] = [
     { screen: 'transfers' },
-    { screen: 'settings' },
+    { screen: 'settings', section: 'app' },
     { screen: 'add', prefill: 'magnet:?xt=urn:btih:a&dn=a/b %' },
     { screen: 'torrent', infoHash: 'ab'.repeat(20), tab: 'peers' },
   ]

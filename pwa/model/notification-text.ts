@@ -38,7 +38,7 @@ export function formatNotification(
     address:
       'infoHash' in notification
         ? routeToFragment({ screen: 'torrent', infoHash: notification.infoHash, tab: 'files' })
-        : routeToFragment({ screen: 'settings' }),
+        : routeToFragment({ screen: 'settings', section: 'app' }),
   }
 }
 

@@ -7,7 +7,9 @@ export type Tab = (typeof TABS)[number]
 export const CLUSTER_TABS = ['configuration', 'replicas', 'swarms'] as const
 
 export type Route =
-  | { readonly screen: 'transfers' | 'settings' | 'publish' | 'agents' }
+  | { readonly screen: 'transfers' | 'speed' | 'publish' | 'agents' }
+  /** An unknown `section` shows the first one. */
+  | { readonly screen: 'settings'; readonly section: string }
   /** `selected` is the selected replica's name or swarm's infohash, or empty for the list. */
   | { readonly screen: 'cluster'; readonly part: (typeof CLUSTER_TABS)[number]; readonly selected: string }
   /** `prefill` is a magnet link or URL to prefill. */
@@ -22,7 +24,8 @@ export function parseRoute(fragment: string): Route {
       part: CLUSTER_TABS.find((tab) => tab === param) ?? 'replicas',
       selected: decodeUriComponentSafely(part),
     }
-  if (screen === 'settings' || screen === 'publish' || screen === 'agents') return { screen }
+  if (screen === 'settings') return { screen, section: param }
+  if (screen === 'speed' || screen === 'publish' || screen === 'agents') return { screen }
   if (screen === 'add') return { screen, prefill: decodeUriComponentSafely(param) }
   if (screen === 'torrent' && /^[0-9a-f]{40}$/.test(param))
     return { screen, infoHash: param, tab: TABS.find((tab) => tab === part) ?? 'files' }
@@ -35,6 +38,7 @@ export const pairingCodeIn = (fragment: string): string | null =>
 
 export function routeToFragment(route: Route): string {
   if (route.screen === 'torrent') return `#/torrent/${route.infoHash}/${route.tab}`
+  if (route.screen === 'settings') return `#/settings/${route.section}`
   if (route.screen === 'add') return `#/add/${encodeURIComponent(route.prefill)}`
   if (route.screen === 'cluster')
     return `#/cluster/${route.part}${route.selected === '' ? '' : `/${encodeURIComponent(route.selected)}`}`

@@ -5,6 +5,7 @@
 import { signal } from '@preact/signals'
 import type { Command, CommandInput, Reply, Results } from '@skep/wire/agent/control.ts'
 import { type OutboxEntry, read, readAll, remove, write } from '../storage/indexed-db.ts'
+import { currentPairedAgent } from './paired-agent.ts'
 import { messages } from './preferences.ts'
 import { showKeptFiles, showToast } from './toast.ts'
 
@@ -22,23 +23,13 @@ export const showCommandError = ({ message }: Error): void =>
 
 type PendingCommand = { readonly waiting: OutboxEntry; settle(reply: Reply): void }
 
-const QUERY_COMMANDS: readonly Command['command'][] = [
-  'browse',
-  'devices',
-  'export',
-  'list',
-  'media',
-  'pair',
-  'push-key',
-  'push-test',
-  'show',
-]
+/** The queries that have fields. A command without fields is always a query. */
+const QUERY_COMMANDS: readonly Command['command'][] = ['browse', 'export', 'media', 'push-test', 'show']
 const pendingCommandsById = new Map<number, PendingCommand>()
 /** Infohashes of the torrents that have a command pending. */
 export const pendingInfoHashes = signal<ReadonlySet<string>>(new Set())
 /** Progress of the current long-running command, from 0 to 1, or null if there is none. */
 export const commandProgress = signal<number | null>(null)
-let currentAgentId = ''
 let lastCommandId = 0
 let lastDelayedCommandId = 0
 let transmit: (command: CommandInput) => boolean = () => false
@@ -48,7 +39,6 @@ let transmit: (command: CommandInput) => boolean = () => false
  * disconnected.
  */
 export async function openOutbox(ofAgent: string, sender: typeof transmit): Promise<void> {
-  currentAgentId = ofAgent
   transmit = sender
   pendingCommandsById.clear()
   const stored = (await readAll('outbox'))
@@ -73,10 +63,11 @@ export async function openOutbox(ofAgent: string, sender: typeof transmit): Prom
  */
 export function send(request: CommandRequest, afterMs = 0): Promise<Result> {
   const id = ++lastCommandId
-  const isQuery = QUERY_COMMANDS.includes(request.command)
+  const isQuery = QUERY_COMMANDS.includes(request.command) || Object.keys(request).length === 1
+  const { id: agent = '', agentId } = currentPairedAgent.peek() ?? {}
   const key = newIdempotencyKey()
-  const command = { ...request, id, ...(isQuery ? {} : { key }) } as CommandInput
-  const waiting = { agent: currentAgentId, at: Date.now() + afterMs, command }
+  const command = { ...request, id, ...(isQuery ? {} : { key, agentId }) } as CommandInput
+  const waiting = { agent, at: Date.now() + afterMs, command }
   if (!isQuery) void write('outbox', key, waiting)
   return new Promise((resolve, reject) => {
     const settle = (reply: Reply): void =>

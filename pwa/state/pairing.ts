@@ -4,14 +4,8 @@ import { PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
 import { deviceName } from '../model/device-name.ts'
 import { read, readAll, remove } from '../storage/indexed-db.ts'
 import { lazyMessages } from './lazy-messages.ts'
-import {
-  agentOrigin,
-  connectToLastAgent,
-  currentPairedAgent,
-  linkState,
-  pair,
-  pairingError,
-} from './store.ts'
+import { currentPairedAgent } from './paired-agent.ts'
+import { agentOrigin, connectToLastAgent, linkState, pair, pairingError } from './store.ts'
 import { showToast } from './toast.ts'
 
 const REQUEST_TIMEOUT_MS = 15_000

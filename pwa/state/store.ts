@@ -16,6 +16,7 @@ import { type PairedAgent, read, readAll, remove, write } from '../storage/index
 import { viewState } from '../storage/view-state.ts'
 import { AgentLink, type LinkState } from './connection.ts'
 import { commandProgress, handleReply, openOutbox, resendPendingCommands } from './outbox.ts'
+import { currentPairedAgent } from './paired-agent.ts'
 import { dataSaverEnabled } from './preferences.ts'
 
 /** Minimum interval between writes of the cached state, in milliseconds. */
@@ -24,7 +25,6 @@ const CACHE_INTERVAL_MS = 5000
 const CACHE_INTERVAL_PER_TORRENT_MS = 10
 
 export const route = signal<Route>(parseRoute(location.hash))
-export const currentPairedAgent = signal<PairedAgent | null>(null)
 export const linkState = signal<LinkState>('connecting')
 /** The message of the failed attempt to pair with the current agent, or null. */
 export const pairingError = signal<string | null>(null)
@@ -57,7 +57,7 @@ export const categories = computed(() => agent.value?.categories ?? [])
 /** The number of torrents per category, label and tracker. */
 export const groupCounts = computed(() => {
   torrentListVersion.value
-  const rows = [...transfers.torrents.values()]
+  const rows = allTorrents()
   return {
     category: countByGroup(
       rows,
@@ -78,16 +78,11 @@ export const visibleTorrents = computed(() => {
 /** True if a queue limit applies to any torrent. */
 export const hasQueue = computed(() => {
   torrentListVersion.value
-  return [...transfers.torrents.values()].some((row) => row.queuePosition)
+  return allTorrents().some((row) => row.queuePosition)
 })
 
-/** The v1 and the truncated v2 info-hash of each hybrid torrent, as a tracker sees them. */
-export const hybridHashPairs = computed(() => {
-  torrentListVersion.value
-  return [...transfers.torrents.values()].flatMap(({ infoHash, infoHashV2 }) =>
-    infoHashV2 && !infoHashV2.startsWith(infoHash) ? [[infoHash, infoHashV2.slice(0, 40)]] : [],
-  )
-})
+/** Returns all torrents, whatever the filters show. */
+export const allTorrents = (): TorrentRow[] => [...transfers.torrents.values()]
 
 export function changeSelection(change: Partial<Selection>): void {
   selection.value = { ...selection.value, ...change }
@@ -201,7 +196,11 @@ function onMessage(message: MessageFromAgent): void {
   switch (message.kind) {
     case 'welcome':
       pairingError.value = null
-      currentPairedAgent.value = { ...currentPairedAgent.value!, name: message.agent.name }
+      currentPairedAgent.value = {
+        ...currentPairedAgent.value!,
+        name: message.agent.name,
+        agentId: message.agentId,
+      }
       void write('agents', currentPairedAgent.value.id, currentPairedAgent.value)
       subscribe()
       resendPendingCommands()
@@ -265,7 +264,7 @@ function cacheState(): void {
   lastCachedAtMs = now
   void write('states', currentPairedAgent.value.id, {
     agent: transfers.agent,
-    torrents: [...transfers.torrents.values()],
+    torrents: allTorrents(),
     at: now,
   })
 }

@@ -76,9 +76,6 @@ export function Add({ prefill }: { prefill: string }) {
       <button type="submit" class="primary" disabled={isBusy}>
         <Icon name="down" /> {isBusy ? t.waiting : t.download}
       </button>
-      <a class="button-like" href="#/publish">
-        <Icon name="up" /> {t.publish}
-      </a>
     </form>
   )
 }

@@ -5,14 +5,9 @@ import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { pairingCodeIn } from '../model/route.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
+import { currentPairedAgent } from '../state/paired-agent.ts'
 import { forgetAgent, pairWithCode } from '../state/pairing.ts'
-import {
-  agentDisplayName,
-  agentOrigin,
-  currentPairedAgent,
-  hasSeveralAgents,
-  switchAgent,
-} from '../state/store.ts'
+import { agentDisplayName, agentOrigin, hasSeveralAgents, switchAgent } from '../state/store.ts'
 import { type PairedAgent, readAll } from '../storage/indexed-db.ts'
 
 export function Agents() {

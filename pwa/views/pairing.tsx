@@ -2,8 +2,9 @@
 
 import { useState } from 'preact/hooks'
 import { lazyMessages } from '../state/lazy-messages.ts'
+import { currentPairedAgent } from '../state/paired-agent.ts'
 import { lastLinkCode, pairWithCode } from '../state/pairing.ts'
-import { agentOrigin, currentPairedAgent, hasSeveralAgents, pair, pairingError } from '../state/store.ts'
+import { agentOrigin, hasSeveralAgents, pair, pairingError } from '../state/store.ts'
 import { AgentList } from './agents.tsx'
 import '../styles/screens.css'
 

@@ -2,9 +2,9 @@
 // place.
 
 import type { PublishResult } from '@skep/wire/agent/control.ts'
-import { useState } from 'preact/hooks'
+import { useEffect, useRef, useState } from 'preact/hooks'
 import { FolderBrowser } from '../components/browse.tsx'
-import { Icon } from '../components/icon.tsx'
+import { ShareLink } from '../components/dialogs/share.tsx'
 import { Switch } from '../components/switch.tsx'
 import { formatPercent } from '../model/format.ts'
 import { routeToFragment } from '../model/route.ts'
@@ -19,12 +19,7 @@ export function Publish() {
   const [problem, setError] = useState('')
   return (
     <section class="publish" aria-labelledby="title">
-      <div class="title-bar">
-        <a class="icon-button back" href="#/add/" aria-label={t.back}>
-          <Icon name="back" />
-        </a>
-        <h1 id="title">{t.publish}</h1>
-      </div>
+      <h1 id="title">{t.publishTitle}</h1>
       <p class="problem" role="alert">
         {problem}
       </p>
@@ -59,6 +54,7 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
   const t = lazyMessages.value
   const [isPrivate, setPrivate] = useState(false)
   const [isCreating, setCreating] = useState(false)
+  const [published, setPublished] = useState<PublishResult | null>(null)
   const [pieceLengthBytes, setPieceLength] = useState<number | null>(null)
   const [version, setVersion] = useState<Version>('v1')
   const defaultTrackers = (agent.value?.trackers ?? []).join('\n')
@@ -67,7 +63,7 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
     setError('')
     setCreating(true)
     try {
-      const published = (await send({
+      const result = (await send({
         command: 'publish',
         path,
         private: isPrivate,
@@ -76,12 +72,13 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
         // Omit unchanged trackers, so that the agent uses its own full configuration, including passkeys.
         ...(trackers === defaultTrackers ? {} : { trackers: splitOnWhitespace(trackers) }),
       })) as PublishResult
-      location.hash = routeToFragment({ screen: 'torrent', infoHash: published.infoHash, tab: 'files' })
+      setPublished(result)
     } catch (error) {
       setCreating(false)
       setError((error as Error).message)
     }
   }
+  if (published !== null) return <Published path={path} {...published} />
   return (
     <div class="add">
       <p>
@@ -111,10 +108,49 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
             {t.cancel}
           </button>
           <button type="button" class="primary" onClick={() => void publish()}>
-            {t.publish}
+            {t.share}
           </button>
         </div>
       )}
+    </div>
+  )
+}
+
+const MAX_SKIPPED_PATHS_SHOWN = 10
+
+/** The link, with the same report as `skep share` prints. The report takes the focus from the removed form. */
+function Published({
+  path,
+  infoHash,
+  audience,
+  dht,
+  skipped,
+  skippedCount,
+}: PublishResult & { path: string }) {
+  const t = lazyMessages.value
+  const report = useRef<HTMLUListElement>(null)
+  useEffect(() => report.current!.focus(), [])
+  const shown = skipped.slice(0, MAX_SKIPPED_PATHS_SHOWN)
+  return (
+    <div class="add">
+      <p>
+        <bdi>{path}</bdi>
+      </p>
+      <ul class="note report" ref={report} tabIndex={-1}>
+        <li>{t.audiences[audience]}</li>
+        <li>{dht ? t.onDht : t.notOnDht}</li>
+        {skippedCount > 0 && (
+          <li>
+            {t.skipped} <bdi>{shown.join(', ')}</bdi>{' '}
+            {skippedCount > shown.length && t.moreFiles(skippedCount - shown.length)}
+          </li>
+        )}
+      </ul>
+      <ShareLink torrent={infoHash}>
+        <a class="button-like" href={routeToFragment({ screen: 'torrent', infoHash, tab: 'files' })}>
+          {t.showTorrent}
+        </a>
+      </ShareLink>
     </div>
   )
 }

@@ -1,5 +1,4 @@
-// The settings screen: rate limits, queue, seeding, folders, network, reachability, notifications,
-// appearance, devices and agents.
+// The settings screen, in six sections that each have their own address.
 
 import type { Settings as AgentSettings } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
@@ -14,10 +13,10 @@ import {
 import { ValueField } from '../components/forms/fields.tsx'
 import { GoalForm } from '../components/forms/goal.tsx'
 import { Schedule } from '../components/forms/schedule.tsx'
-import { SlowSeeding } from '../components/forms/slow-seeding.tsx'
+import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { Switch } from '../components/switch.tsx'
-import { formatBytes } from '../model/format.ts'
+import { routeToFragment } from '../model/route.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import {
   dataSaverEnabled,
@@ -38,7 +37,19 @@ import { Notifications } from './notifications.tsx'
 const loadAgents = async () => (await import('./agents.tsx')).Agents
 const loadDevices = async () => (await import('./devices.tsx')).Devices
 
-export function Settings() {
+const SECTION_ICONS = {
+  limits: 'slower',
+  folders: 'folder',
+  seeding: 'up',
+  network: 'cluster',
+  app: 'settings',
+  devices: 'peers',
+} as const
+type Section = keyof typeof SECTION_ICONS
+const SECTIONS = Object.keys(SECTION_ICONS) as Section[]
+
+export function Settings({ section: wanted }: { section: string }) {
+  const section = SECTIONS.find((name) => name === wanted) ?? 'limits'
   const t = lazyMessages.value
   /** Undefined until the agent replies, and null if it returned an error. */
   const [settings, setSettings] = useState<AgentSettings | null>()
@@ -51,81 +62,120 @@ export function Settings() {
       setSettings((before) => before ?? null)
     })
   }, [agent.value?.alternative])
-  // Wait for the agent's quick reply, because its sections come first and would shift the layout.
-  if (settings === undefined && linkState.value === 'open')
-    return (
-      <section class="settings" aria-labelledby="title" aria-busy="true">
-        <h1 id="title">{t.settings}</h1>
-      </section>
-    )
+  // Wait for the agent's quick reply, because its groups come first and would shift the layout.
+  const isBusy = settings === undefined && linkState.value === 'open'
   return (
-    <section class="settings" aria-labelledby="title">
+    <section class="settings" aria-labelledby="title" aria-busy={isBusy}>
       <h1 id="title">{t.settings}</h1>
-      {settings && <AgentSections settings={settings} set={set} />}
-      <IncomingConnections />
-      <Notifications />
-      <fieldset>
-        <legend>{t.dataUsage}</legend>
-        <Switch name={t.dataSaver} on={dataSaverEnabled.value} onChange={(on) => void setDataSaver(on)} />
-        <p class="hint">{t.dataSaverText}</p>
-      </fieldset>
-      <Appearance />
-      <Lazy load={loadDevices} />
-      <Lazy load={loadAgents} />
-      <About />
+      <nav class="sections" aria-label={t.settings}>
+        {SECTIONS.map((name) => (
+          <a
+            key={name}
+            href={routeToFragment({ screen: 'settings', section: name })}
+            aria-current={name === section ? 'page' : undefined}
+          >
+            <Icon name={SECTION_ICONS[name]} /> {t.sections[name]}
+          </a>
+        ))}
+      </nav>
+      {isBusy || <Groups key={section} section={section} props={settings ? { settings, set } : null} />}
     </section>
   )
 }
 
-function AgentSections({ settings, set }: SettingsProps) {
+/** `props` is null while the agent's settings are unknown. Those of the browser work without them. */
+function Groups({ section, props }: { section: Section; props: SettingsProps | null }) {
+  const t = lazyMessages.value
+  if (section === 'app')
+    return (
+      <>
+        <Appearance />
+        <Notifications />
+        <fieldset>
+          <legend>{t.dataUsage}</legend>
+          <Switch name={t.dataSaver} on={dataSaverEnabled.value} onChange={(on) => void setDataSaver(on)} />
+          <p class="hint">{t.dataSaverText}</p>
+        </fieldset>
+        <About />
+      </>
+    )
+  if (section === 'devices')
+    return (
+      <>
+        <Lazy load={loadDevices} />
+        <Lazy load={loadAgents} />
+      </>
+    )
+  if (props === null) return <p class="placeholder">{t.waiting}</p>
+  switch (section) {
+    case 'limits':
+      return (
+        <>
+          <SpeedLimits {...props} />
+          <Queue {...props} />
+        </>
+      )
+    case 'folders':
+      return (
+        <>
+          <Folders {...props} />
+          <Categories />
+        </>
+      )
+    case 'seeding':
+      return (
+        <>
+          <fieldset>
+            <legend>{t.seedingGoal}</legend>
+            <GoalForm
+              goal={props.settings.seedingGoal}
+              onSave={(seedingGoal) => props.set({ seedingGoal })}
+            />
+          </fieldset>
+          <ReplacePasskey />
+        </>
+      )
+    case 'network':
+      return (
+        <>
+          <IncomingConnections />
+          <Network {...props} />
+        </>
+      )
+  }
+}
+
+function SpeedLimits({ settings, set }: SettingsProps) {
   const t = lazyMessages.value
   const { alternative } = settings
   return (
-    <>
-      <fieldset>
-        <legend>{t.limits}</legend>
-        <ValueField kind="rate" name={t.down} value={settings.down} onChange={(down) => set({ down })} />
-        <ValueField kind="rate" name={t.up} value={settings.up} onChange={(up) => set({ up })} />
-        <h2>{t.alternativeLimits}</h2>
-        <p class="hint">
-          {(alternative.down ?? alternative.up) === null && t.chooseLimit} {t.lowerLimit}
-        </p>
-        <ValueField
-          kind="rate"
-          name={t.down}
-          value={alternative.down}
-          onChange={(down) => set({ alternative: { ...alternative, down } })}
-        />
-        <ValueField
-          kind="rate"
-          name={t.up}
-          value={alternative.up}
-          onChange={(up) => set({ alternative: { ...alternative, up } })}
-        />
-        <Schedule
-          times={alternative.schedule}
-          onChange={(schedule) =>
-            void set({ alternative: { ...alternative, schedule } }).catch(showCommandError)
-          }
-        />
-      </fieldset>
-      <Queue settings={settings} set={set} />
-      <fieldset>
-        <legend>{t.seedingGoal}</legend>
-        <GoalForm goal={settings.seedingGoal} onSave={(seedingGoal) => set({ seedingGoal })} />
-      </fieldset>
-      <fieldset>
-        <legend>{t.seeding}</legend>
-        <SlowSeeding
-          rule={settings.slowSeeding}
-          onChange={(slowSeeding) => set({ slowSeeding }).catch(showCommandError)}
-        />
-      </fieldset>
-      <Folders settings={settings} set={set} />
-      <Categories />
-      <ReplacePasskey />
-      <Network settings={settings} set={set} />
-    </>
+    <fieldset>
+      <legend>{t.limits}</legend>
+      <ValueField kind="rate" name={t.down} value={settings.down} onChange={(down) => set({ down })} />
+      <ValueField kind="rate" name={t.up} value={settings.up} onChange={(up) => set({ up })} />
+      <h2>{t.alternativeLimits}</h2>
+      <p class="hint">
+        {(alternative.down ?? alternative.up) === null && t.chooseLimit} {t.lowerLimit}
+      </p>
+      <ValueField
+        kind="rate"
+        name={t.down}
+        value={alternative.down}
+        onChange={(down) => set({ alternative: { ...alternative, down } })}
+      />
+      <ValueField
+        kind="rate"
+        name={t.up}
+        value={alternative.up}
+        onChange={(up) => set({ alternative: { ...alternative, up } })}
+      />
+      <Schedule
+        times={alternative.schedule}
+        onChange={(schedule) =>
+          void set({ alternative: { ...alternative, schedule } }).catch(showCommandError)
+        }
+      />
+    </fieldset>
   )
 }
 
@@ -154,12 +204,6 @@ function About() {
       <dd>
         {t.version} {row.version}
       </dd>
-      {row.freeBytes === null ? null : (
-        <>
-          <dt>{t.freeSpace}</dt>
-          <dd>{formatBytes(row.freeBytes, language.value)}</dd>
-        </>
-      )}
     </dl>
   )
 }

@@ -20,6 +20,7 @@ import { CommandError } from '../../session/state/command-error.ts'
 import type { ControlledAgent, PushApi } from '../../session/state/controlled-agent.ts'
 import { DATA_SAVER_INTERVAL_MS, type FeedSubscriber, type StateFeed } from './feed.ts'
 import type { IdempotencyCache } from './result-cache.ts'
+import type { SpeedHistory } from './speed-history.ts'
 
 /** Maximum number of commands in flight per connection. */
 const MAX_COMMANDS_IN_FLIGHT = 64
@@ -36,7 +37,7 @@ const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_DETAILS_PARTS, 
 /** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */
 const READ_ONLY_COMMANDS: readonly Command['command'][] = [
   ...(['subscribe', 'unsubscribe', 'watch', 'media'] as const),
-  ...(['list', 'show', 'export', 'browse', 'devices', 'push-key'] as const),
+  ...(['list', 'show', 'export', 'browse', 'devices', 'push-key', 'statistics'] as const),
 ]
 
 export type CommandResult = Results[keyof Results] | null
@@ -58,6 +59,8 @@ export type DeviceApi = {
 export type ControlConnectionOptions = {
   readonly socket: ControlSocket
   readonly agent: ControlledAgent
+  readonly agentId: string
+  readonly speedHistory: SpeedHistory
   readonly stateFeed: StateFeed
   /** A feed that sends state updates less often, for clients in data-saver mode. */
   readonly dataSaverFeed: StateFeed
@@ -81,7 +84,7 @@ export class ControlConnection implements FeedSubscriber {
 
   constructor(options: ControlConnectionOptions) {
     this.options = options
-    this.sendMessage({ kind: 'welcome', agent: options.agent.getAgentRow() })
+    this.sendMessage({ kind: 'welcome', agentId: options.agentId, agent: options.agent.getAgentRow() })
   }
 
   /**
@@ -161,7 +164,12 @@ export class ControlConnection implements FeedSubscriber {
   }
 
   private runCommandAtMostOnce(command: Command): Promise<CommandResult> {
-    const { id, key, ...request } = command
+    const { id, key, agentId = this.options.agentId, ...request } = command
+    if (agentId !== this.options.agentId)
+      throw new CommandError(
+        'impossible',
+        `wrong agent: ${command.command} was meant for another agent at this address`,
+      )
     if (key === undefined || READ_ONLY_COMMANDS.includes(command.command)) return this.runCommand(command)
     const { resultCache, now } = this.options
     return resultCache.runOnce(key, JSON.stringify(request), now(), () => this.runCommand(command))
@@ -182,6 +190,8 @@ export class ControlConnection implements FeedSubscriber {
           command.dataSaver,
         )
         return null
+      case 'statistics':
+        return this.options.speedHistory.statistics
       case 'media':
         return createMediaUrl(command.torrent, command.file)
       case 'pair':

@@ -13,6 +13,7 @@ import type { ControlledAgent } from '../../session/state/controlled-agent.ts'
 import { AccessControl } from '../auth/access.ts'
 import { DeviceRegistry, type StoredDevice } from '../auth/devices.ts'
 import { ControlServer, type ControlServerOptions } from './server.ts'
+import { SpeedHistory } from './speed-history.ts'
 
 const CONTROL_TOKEN = 'a-token-of-more-than-32-characters-0'
 const INFO_HASH = 'a'.repeat(40)
@@ -74,6 +75,8 @@ async function startControlServer(t: TestContext, enableTls: ControlServerOption
     onDeviceChange: () => {},
   })
   const server = new ControlServer({
+    agentId: 'a',
+    speedHistory: new SpeedHistory(),
     clusterProxy: null,
     devices,
     webUiAddresses: () => ({ origins: ['http://192.0.2.1:5550'], local: false, controlHostFlag: '' }),

@@ -28,6 +28,7 @@ import { DATA_SAVER_INTERVAL_MS, StateFeed } from './feed.ts'
 import { MediaServer } from './media.ts'
 import { handlePairingRequest } from './pairing-endpoint.ts'
 import { IdempotencyCache } from './result-cache.ts'
+import type { SpeedHistory } from './speed-history.ts'
 
 /** Maximum number of control WebSockets. */
 const MAX_WEBSOCKETS = 64
@@ -56,6 +57,8 @@ export type ControlHttpResponse = { readonly code: number; readonly text: string
 
 export type ControlServerOptions = {
   readonly agent: ControlledAgent
+  readonly agentId: string
+  readonly speedHistory: SpeedHistory
   readonly accessControl: AccessControl
   readonly devices: DeviceRegistry
   readonly push: PushApi
@@ -342,6 +345,8 @@ export class ControlServer {
     return new ControlConnection({
       socket,
       agent,
+      agentId: this.options.agentId,
+      speedHistory: this.options.speedHistory,
       stateFeed,
       resultCache,
       createMediaUrl: (infoHash, file) => this.mediaServer.createSignedUrl(infoHash, file, principal),

@@ -13,7 +13,7 @@ import type { PushSubscriptionJson } from '@skep/wire/agent/control-fields.ts'
 
 /** Commands that the control port handles itself instead of passing them to `runCommand`. */
 export type ControlPortCommandName =
-  | ('subscribe' | 'unsubscribe' | 'watch' | 'media' | 'pair' | 'devices' | 'revoke')
+  | ('subscribe' | 'unsubscribe' | 'watch' | 'media' | 'pair' | 'devices' | 'revoke' | 'statistics')
   | ('push-key' | 'push' | 'push-end' | 'push-test')
 
 /** Web Push operations. All methods reject with a command error on failure. */

@@ -30,6 +30,8 @@ export type SettingsUpdate = { readonly [K in keyof Settings]?: Settings[K] | un
 const SettingsFile = v.object({
   format: v.optional(v.literal(1)),
   ...v.partial(v.object(settingsFields)).entries,
+  /** A rule of version 0.5.0, which is now the seeding goal's action `slow`. */
+  slowSeeding: v.nullish(v.object({ ratio: v.number(), up: v.number() })),
   categories: v.optional(v.array(v.object({ name: categoryNameSchema, folder: v.nullable(v.string()) })), []),
   /** The values of the startup options when the file was written. */
   options: v.optional(v.record(v.string(), v.unknown()), {}),
@@ -39,7 +41,6 @@ const defaultSettings = (options: StartupOptions): Settings => ({
   down: options.maxDown,
   up: options.maxUp,
   alternative: { down: null, up: null, on: false, schedule: null },
-  slowSeeding: null,
   seedingGoal: { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop', up: 50 * 1024 },
   queue: { maxDownloads: null, maxSeeds: null, stalledAfterSeconds: 120 },
   listenPort: options.listenPort,
@@ -75,13 +76,19 @@ export class SettingsStore {
     const read = v.safeParse(v.pipe(v.string(), v.parseJson(), SettingsFile), String(text))
     if (!read.success)
       throw new UsageError(`cannot read ${store.path}: ${read.issues[0].message}; fix it or delete it`)
-    const { format, categories, options: earlierOptions, ...overrides } = read.output
+    const { format, categories, slowSeeding, options: earlierOptions, ...overrides } = read.output
     if (format === undefined) {
       // Version 0.5.0 stored these directories with their symbolic links resolved.
       await allowedPaths.resolveGivenDirs([])
       for (const category of categories) category.folder &&= allowedPaths.asGiven(category.folder, [])
       overrides.downloadDir &&= allowedPaths.asGiven(overrides.downloadDir, [])
       overrides.incompleteDir &&= allowedPaths.asGiven(overrides.incompleteDir, [])
+    }
+    if (slowSeeding) {
+      const goal = overrides.seedingGoal ?? store.defaults.seedingGoal
+      if ((goal.ratio ?? goal.seedingSeconds ?? goal.idleSeconds) === null)
+        overrides.seedingGoal = { ...goal, ...slowSeeding, action: 'slow' }
+      else log.warn(slowSeeding, 'the seeding goal replaces the rule of --slow-after; see skep agent goal')
     }
     const saved = OPTION_SETTINGS.filter((name) => name in overrides)
     const outdated = saved.filter((name) => earlierOptions[name] !== store.defaults[name])

@@ -148,18 +148,6 @@ export const settingsFields = {
     on: v.boolean(),
     schedule: v.nullable(scheduleSchema),
   }),
-  /** Limits the upload rate of torrents that have reached a share ratio. Null disables this. */
-  slowSeeding: v.nullable(
-    v.strictObject({
-      ratio: v.pipe(v.number(), v.minValue(0.1), v.maxValue(1000)),
-      /** Upload limit per torrent, in bytes per second. */
-      up: v.pipe(
-        v.number(),
-        v.safeInteger(),
-        v.minValue(1024, 'a limit must be at least 1024 bytes per second'),
-      ),
-    }),
-  ),
   seedingGoal: seedingGoalSchema,
   /** The maximum numbers of active downloads and seeds. Null means no limit, which is the default. */
   queue: v.strictObject({

@@ -53,6 +53,8 @@ export type PeerPriority = 'ban' | 'normal' | 'boost' | 'pin'
 const commonFields = {
   id: v.pipe(v.number(), v.safeInteger(), v.minValue(0)),
   key: v.optional(v.pipe(v.string(), v.minLength(8), v.maxLength(64))),
+  /** The `agentId` of the `welcome` message. Any other agent rejects the command. */
+  agentId: v.optional(textSchema),
 }
 
 /** The parts of a torrent's details. They are requested individually because some are large. */
@@ -306,6 +308,8 @@ export const Command = v.variant('command', [
     command: v.literal('settings'),
     ...v.partial(v.strictObject(settingsFields)).entries,
   }),
+  /** Result: `Statistics`. */
+  v.strictObject({ ...commonFields, command: v.literal('statistics') }),
   /** Result: `ListResult`. */
   v.strictObject({ ...commonFields, command: v.literal('list') }),
   /** Result: `Details`, with all rows. */
@@ -432,7 +436,7 @@ export type TorrentRow = {
   /** The torrent's own limits in bytes per second, or null for none. */
   readonly downLimit: number | null
   readonly upLimit: number | null
-  /** True if `Settings.slowSeeding` or its seeding goal limits its upload rate. */
+  /** True if its seeding goal limits its upload rate. */
   readonly slowed: boolean
   readonly labels: readonly string[]
   /** The folder that contains its file or its own folder. */
@@ -674,6 +678,15 @@ export type Details = {
   readonly log?: readonly LogRow[]
 }
 
+export type Statistics = {
+  /** Bytes transferred since the agent started. */
+  readonly downloadedBytes: number
+  readonly uploadedBytes: number
+  /** Rates of the last ten minutes in bytes per second, oldest first, one per `intervalSeconds`. */
+  readonly rates: readonly (readonly [down: number, up: number])[]
+  readonly intervalSeconds: number
+}
+
 export type ListResult = { readonly agent: AgentRow; readonly torrents: readonly TorrentRow[] }
 export type AddResult = {
   readonly infoHash: string
@@ -766,6 +779,7 @@ export type Results = {
   export: ExportResult
   settings: Settings
   list: ListResult
+  statistics: Statistics
   show: Details
   media: Media
   browse: Folder
@@ -813,8 +827,8 @@ export type Patch = {
 }
 
 export type MessageFromAgent =
-  /** The first message on a connection. */
-  | { readonly kind: 'welcome'; readonly agent: AgentRow }
+  /** The first message on a connection. `agentId` is random, and belongs to the agent's data directory. */
+  | { readonly kind: 'welcome'; readonly agentId: string; readonly agent: AgentRow }
   | Reply
   | State
   | Patch

@@ -1,7 +1,6 @@
-// Share ratio, slow seeding and seeding goals, shared by the agent, the CLI and the web UI. A swarm's only
-// seeder is never slowed down.
+// Share ratio and seeding goals, shared by the agent, the CLI and the web UI.
 
-import type { Settings, TorrentRow } from './control.ts'
+import type { TorrentRow } from './control.ts'
 import type { GoalOverrides, SeedingGoal } from './control-fields.ts'
 
 type RatioFields = Pick<TorrentRow, 'uploadedBytes' | 'downloadedBytes' | 'sizeBytes' | 'progress'>
@@ -20,12 +19,6 @@ export const isOnlySeed = ({
   leechers,
 }: Pick<TorrentRow, 'state' | 'seeders' | 'leechers'>): boolean =>
   state === 'seeding' && seeders !== null && seeders <= 1 && (leechers ?? 0) > 0
-
-/** Returns the upload limit in bytes per second that slow seeding imposes, or null if it does not apply. */
-export const slowSeedingLimit = (rule: Settings['slowSeeding'], row: TorrentRow): number | null =>
-  rule !== null && row.state === 'seeding' && shareRatioOf(row) >= rule.ratio && !isOnlySeed(row)
-    ? rule.up
-    : null
 
 /** True if the torrent has its metadata and all wanted data, whether or not it is running. */
 export const hasAllWantedData = ({ totalBytes, leftBytes }: TorrentRow): boolean =>

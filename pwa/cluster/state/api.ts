@@ -3,7 +3,9 @@
 
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import type { ClusterEvent } from '../../model/elections.ts'
-import { agentOrigin, currentPairedAgent } from '../../state/store.ts'
+import type { ListedSwarm } from '../../model/swarms.ts'
+import { currentPairedAgent } from '../../state/paired-agent.ts'
+import { agentOrigin } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
 import { clusterMessages } from './language.ts'
 
@@ -77,17 +79,7 @@ export const reportOutcome = (action: Promise<unknown>, text: string): void =>
   )
 
 export type ListedSwarms = {
-  readonly swarms: readonly {
-    /** Base64. */
-    readonly infoHash: string
-    readonly seeders: number
-    readonly leechers: number
-    readonly completed: number
-    /** Base64. Set if `infoHash` is the v2 info-hash of a registered hybrid torrent. */
-    readonly hybridInfoHashV1?: string
-    /** Metadata that a publisher registered with the tracker. Absent if the torrent is unpublished. */
-    readonly publication?: { readonly name: string; readonly sizeBytes: string }
-  }[]
+  readonly swarms: readonly ListedSwarm[]
   /** Empty on the last page. */
   readonly nextPageToken: string
   /** Total across all pages. */
@@ -120,8 +112,10 @@ export async function fetchEventsSince(since: number, member: string): Promise<C
   return events
 }
 
-export type WatchedSwarm = {
-  readonly swarms: ListedSwarms['swarms']
+type WatchedSwarm = {
+  readonly swarms: readonly ListedSwarm[]
+  /** True if the update continues in the next message. */
+  readonly more: boolean
   readonly gone: readonly string[]
   readonly peers: readonly { readonly peers: readonly SwarmPeer[]; readonly moreCount: number }[]
 }
@@ -139,6 +133,20 @@ export type SwarmPeer = {
 /** Streams the swarm's current state and then its changes, until `signal` aborts. */
 export const watchSwarm = (request: object, signal: AbortSignal): AsyncGenerator<WatchedSwarm> =>
   streamResponses<WatchedSwarm>(WATCH_SWARMS_PATH, request, '', signal)
+
+/** Returns those of the swarms that exist. `infoHashes` are at most 100, in base64. */
+export async function findSwarms(infoHashes: readonly string[]): Promise<ListedSwarm[]> {
+  const found: ListedSwarm[] = []
+  if (infoHashes.length === 0) return found
+  const end = new AbortController()
+  const signal = AbortSignal.any([end.signal, AbortSignal.timeout(LIST_TIMEOUT_MS)])
+  for await (const { swarms = [], more } of watchSwarm({ infoHashes }, signal)) {
+    found.push(...swarms)
+    if (!more) break
+  }
+  end.abort()
+  return found
+}
 
 /**
  * Makes a server-streaming Connect call. Each message has a flags byte and a 4-byte length, and the last one

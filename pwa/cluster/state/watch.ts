@@ -2,7 +2,7 @@
 // responds supplies the member list.
 
 import { batch, signal } from '@preact/signals'
-import { type Instance, instancesFromStatuses, type Status } from '../../model/cluster.ts'
+import { asUnreachable, type Instance, instancesFromStatuses, type Status } from '../../model/cluster.ts'
 import { type ClusterEvent, leaderTermsOf } from '../../model/elections.ts'
 import { appendSample, type Sample } from '../../model/history.ts'
 import { checkInvariants, INITIAL_INVARIANT_STATE } from '../../model/invariants.ts'
@@ -44,8 +44,10 @@ export function startPollingCluster(): () => void {
  * then asks a replica that it already shows.
  */
 async function fetchStatusOfShownShard(): Promise<Status> {
-  const status = await callClusterApi<Status>('Status')
-  const shown = instances.value.filter((one) => one.status !== null)
+  const ask = (): Promise<Status> => callClusterApi<Status>('Status')
+  const shown = lastPoll?.instances.filter((one) => one.status !== null) ?? []
+  // After a frozen replica, the agent sends the next call to another one.
+  const status = await (shown.length > 1 ? ask().catch(ask) : ask())
   if (shown.every((one) => (one.status?.shard?.id ?? 0) === (status.shard?.id ?? 0))) return status
   return await Promise.any(
     instances.value.map(({ name }) => callClusterApi<Status>('Status', {}, name)),
@@ -76,7 +78,7 @@ async function pollReplicas(): Promise<void> {
       }),
     )
     const all = new Map([[ownName, first] as const, ...statuses])
-    const now = { atMs: Date.now(), instances: instancesFromStatuses(all) }
+    const now = { atMs: Date.now(), instances: instancesFromStatuses(all, instances.value) }
     const seen = await Promise.all(
       [...all]
         .filter(([, status]) => status !== null)
@@ -96,6 +98,7 @@ async function pollReplicas(): Promise<void> {
       lastPoll = now
     })
   } catch (error) {
+    instances.value = instances.value.map(asUnreachable)
     tokenRejected.value = error instanceof CallError && error.code === 'unauthenticated'
     pollError.value = error instanceof CallError ? error.message : String((error as Error).message)
   }

@@ -2,6 +2,7 @@
 // file.
 
 import type { ExportResult } from '@skep/wire/agent/control.ts'
+import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send } from '../../state/outbox.ts'
@@ -16,18 +17,29 @@ const MAX_QR_CODE_LENGTH = 1500
 /** Time that the browser has to start a download, in milliseconds. */
 const DOWNLOAD_URL_LIFETIME_MS = 60_000
 
-export function ShareDialog({ torrents, name }: TorrentDialogProps) {
+export const ShareDialog = ({ torrents, name }: TorrentDialogProps) => (
+  <Dialog title={name}>
+    <ShareLink torrent={torrents[0]!}>
+      <button type="button" onClick={closeDialog}>
+        {lazyMessages.value.close}
+      </button>
+    </ShareLink>
+  </Dialog>
+)
+
+/** `children` follow the buttons. */
+export function ShareLink({ torrent, children }: { torrent: string; children: ComponentChildren }) {
   const t = lazyMessages.value
   const [shared, setShared] = useState<(ExportResult & { passkeys: boolean }) | null>(null)
   const [problem, setProblem] = useState('')
   const load = (passkeys: boolean): void =>
-    void send({ command: 'export', torrent: torrents[0]!, passkeys }).then(
+    void send({ command: 'export', torrent, passkeys }).then(
       (result) => setShared({ ...(result as ExportResult), passkeys }),
       (error: Error) => setProblem(error.message),
     )
   useEffect(() => load(false), [])
   return (
-    <Dialog title={name}>
+    <>
       {shared === null ? (
         problem === '' && <p aria-busy="true">{t.waiting}</p>
       ) : (
@@ -63,16 +75,14 @@ export function ShareDialog({ torrents, name }: TorrentDialogProps) {
         {shared && navigator.share !== undefined && (
           <button
             type="button"
-            onClick={() => void navigator.share({ title: name, url: shared.magnet }).catch(() => {})}
+            onClick={() => void navigator.share({ title: shared.name, url: shared.magnet }).catch(() => {})}
           >
             {t.share}
           </button>
         )}
-        <button type="button" onClick={closeDialog}>
-          {t.close}
-        </button>
+        {children}
       </div>
-    </Dialog>
+    </>
   )
 }
 

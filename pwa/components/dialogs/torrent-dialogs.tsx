@@ -149,6 +149,7 @@ function ShortcutsDialog() {
     S: t.actions.share,
     Del: t.actions.remove,
     'Shift F10': texts.menu,
+    '← →': t.resizeColumn,
     N: t.addTorrent,
     '/': t.search,
   }

@@ -20,7 +20,6 @@ export async function checkAccessibility(
   screens: (page: Page) => Promise<readonly string[]>,
   isLive = false,
 ): Promise<void> {
-  const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
   const violations: string[] = []
   for (const device of [PHONE, DESKTOP])
     for (const colorScheme of ['light', 'dark'] as const) {
@@ -29,12 +28,7 @@ export async function checkAccessibility(
       for (const screen of await screens(page)) {
         await openScreen(page, screen)
         await waitForScreen(page)
-        await page.evaluate(axe)
-        const found = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>(
-          `axe.run({ runOnly: ${JSON.stringify(AXE_RULE_TAGS)} })`,
-        )
-        for (const { id, nodes } of found.violations)
-          violations.push(`${screen} ${colorScheme}: ${id}: ${nodes[0]!.html.slice(0, 120)}`)
+        violations.push(...(await findAxeViolations(page, `${screen} ${colorScheme}`)))
         await assertNoOverflow(page)
         if (reducedMotion === 'reduce') {
           await assertNoMotion(page)
@@ -48,6 +42,22 @@ export async function checkAccessibility(
       await page.context().close()
     }
   expect(violations).toEqual([])
+}
+
+/** Checks a state that has no route of its own, such as a dialog. The page needs `bypassCSP`. */
+export async function checkCurrentScreen(page: Page, name: string): Promise<void> {
+  expect.soft(await findAxeViolations(page, name)).toEqual([])
+  await assertNoOverflow(page)
+  await assertNoCoveredControls(page, name)
+}
+
+async function findAxeViolations(page: Page, name: string): Promise<string[]> {
+  if (await page.evaluate("typeof axe === 'undefined'"))
+    await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
+  const { violations } = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>(
+    `axe.run({ runOnly: ${JSON.stringify(AXE_RULE_TAGS)} })`,
+  )
+  return violations.map(({ id, nodes }) => `${name}: ${id}: ${nodes[0]!.html.slice(0, 120)}`)
 }
 
 /** Navigates to a screen and restarts the layout shift measurement. */

@@ -1,12 +1,13 @@
 // A popover in which the user chooses the table's columns.
 
 import { Switch } from '../../components/switch.tsx'
-import { messages } from '../../state/preferences.ts'
+import { lazyMessages } from '../../state/lazy-messages.ts'
 import { ALL_COLUMNS, chosenColumns, showColumn } from './columns.tsx'
+import { saveWidths } from './resize.ts'
 import '../../styles/screens.css'
 
 export function ColumnPicker() {
-  const t = messages.value
+  const t = lazyMessages.value
   return (
     <fieldset id="columns" popover="auto" aria-label={t.chooseColumns}>
       {ALL_COLUMNS.filter((name) => name !== 'name').map((name) => (
@@ -17,6 +18,9 @@ export function ColumnPicker() {
           onChange={(on) => showColumn(name, on)}
         />
       ))}
+      <button type="button" onClick={() => saveWidths({})}>
+        {t.resetWidths}
+      </button>
     </fieldset>
   )
 }

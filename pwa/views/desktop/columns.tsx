@@ -21,7 +21,7 @@ import { read, write } from '../../storage/indexed-db.ts'
 
 export type ColumnName = Exclude<Order, 'rate'>
 /**
- * `rem` is the width. A `numeric` column is aligned right. A `descending` one first shows its largest value.
+ * `rem` is the smallest automatic width. A `numeric` column is aligned right. A `descending` one first shows its largest value.
  */
 type Column = readonly [
   rem: number,
@@ -33,7 +33,7 @@ const AMOUNT = 'numeric descending'
 const rateOrBlank = (rate: number, language: string) => rate > 0 && formatRate(rate, language)
 
 export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
-  queue: [4, 'numeric', (row) => row.queuePosition],
+  queue: [3, 'numeric', (row) => row.queuePosition],
   name: [
     15,
     'text',
@@ -48,7 +48,7 @@ export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
   ],
   size: [5, AMOUNT, (row, language) => !isSizeUnknown(row) && formatBytes(row.sizeBytes, language)],
   progress: [
-    6.25,
+    6,
     'numeric',
     (row, language) => (
       <>
@@ -77,12 +77,12 @@ export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
   ratio: [3.5, AMOUNT, (row, language) => formatRatio(shareRatioOf(row), language)],
   downloaded: [6.5, AMOUNT, (row, language) => formatBytes(row.downloadedBytes, language)],
   uploaded: [5.5, AMOUNT, (row, language) => formatBytes(row.uploadedBytes, language)],
-  category: [5.5, 'text', (row) => row.category],
-  label: [7, 'text', (row) => row.labels.join(', ')],
-  tracker: [10, 'text', trackerHostOf],
+  category: [4, 'text', (row) => row.category],
+  label: [4, 'text', (row) => row.labels.join(', ')],
+  tracker: [5, 'text', trackerHostOf],
   added: [8.75, AMOUNT, (row, language) => formatDate(row.addedAt, language)],
   completed: [8.75, AMOUNT, (row, language) => row.completedAt && formatDate(row.completedAt, language)],
-  path: [20, 'text', (row) => row.path ?? row.folder],
+  path: [5, 'text', (row) => row.path ?? row.folder],
 }
 export const ALL_COLUMNS = Object.keys(COLUMNS) as ColumnName[]
 const DEFAULT_COLUMNS = 'queue size progress state peers down up timeLeft ratio category'

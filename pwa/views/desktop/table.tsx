@@ -10,9 +10,10 @@ import { language, messages } from '../../state/preferences.ts'
 import { openDialog, selectedTorrents, visibleSelectedTorrents } from '../../state/selected.ts'
 import { changeSelection, route, rowOf, selection, visibleTorrents } from '../../state/store.ts'
 import { viewState } from '../../storage/view-state.ts'
+import { widthStyle } from './column-widths.ts'
 import { COLUMNS, type ColumnName, visibleColumns } from './columns.tsx'
 import { cursor, openContextMenu, openDetails, rowElementId, selectRow } from './cursor.ts'
-import './desktop.css'
+import { Heading } from './heading.tsx'
 
 export { Sidebar } from './sidebar.tsx'
 
@@ -114,10 +115,9 @@ function Table() {
         aria-multiselectable="true"
         aria-rowcount={keys.length + 1}
         aria-activedescendant={rendered.includes(cursor.value) ? rowElementId(cursor.value) : undefined}
-        style={{ minWidth: `${columns.reduce((sum, name) => sum + COLUMNS[name][0], 0)}rem` }}
         onKeyDown={(event) => keyboard?.handleTableKey(event)}
       >
-        <thead>
+        <thead {...keyboard?.RESIZE_HANDLERS}>
           <tr aria-rowindex={1}>
             {columns.map((name) => (
               <HeaderCell key={name} name={name} />
@@ -142,19 +142,15 @@ function HeaderCell({ name }: { name: ColumnName }) {
   const [rem, kind] = COLUMNS[name]
   const direction = kind.includes('descending') === isReversed ? 'ascending' : 'descending'
   return (
-    <th
-      scope="col"
-      class={kind}
-      aria-sort={order === name ? direction : undefined}
-      style={name === 'name' ? {} : { width: `${rem}rem` }}
+    <Heading
+      column={name}
+      kind={kind}
+      rem={rem}
+      sort={order === name ? direction : undefined}
+      onSort={() => changeSelection({ order: name, isReversed: order === name && !isReversed })}
     >
-      <button
-        type="button"
-        onClick={() => changeSelection({ order: name, isReversed: order === name && !isReversed })}
-      >
-        {messages.value.columns[name]}
-      </button>
-    </th>
+      {messages.value.columns[name]}
+    </Heading>
   )
 }
 
@@ -189,6 +185,7 @@ function Row({ infoHash, index }: { infoHash: string; index: number }) {
             key={name}
             class={kind}
             data-column={name}
+            style={widthStyle(name)}
             title={kind === 'text' && typeof content === 'string' ? content : undefined}
           >
             {content}

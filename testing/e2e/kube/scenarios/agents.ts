@@ -179,7 +179,7 @@ export const pairingScenario: Scenario = {
     const form = { label: 'Agent URL', value: secondLink!, button: 'Pair agent' }
     await runInBrowser(context, [
       { url: firstLink!, wanted: `${AGENT_PODS[0]}.txt` },
-      { url: `${origin}/#/settings`, form, wanted: `${AGENT_PODS[1]}.txt` },
+      { url: `${origin}/#/settings/devices`, form, wanted: `${AGENT_PODS[1]}.txt` },
       ...AGENT_PODS.map((pod) => ({ url: `${origin}/#/agents`, wanted: `${pod}.txt` })),
     ])
   },

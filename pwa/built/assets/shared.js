@@ -1,0 +1,1 @@
+var e=`shared`,t=`take over`;export{t as n,e as t};

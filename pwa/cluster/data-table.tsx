@@ -1,0 +1,43 @@
+// A table of swarms or peers for wide windows, with the headings and styles of the torrent table.
+
+import type { ComponentChildren } from 'preact'
+import { widthStyle } from '../views/desktop/column-widths.ts'
+import { Heading } from '../views/desktop/heading.tsx'
+import { RESIZE_HANDLERS } from '../views/desktop/resize.ts'
+
+type Column<Row> = readonly [title: string, kind: 'text' | 'numeric', cell: (row: Row) => ComponentChildren]
+
+type Props<Row> = {
+  readonly label: string
+  /** The keys must differ from those of other tables, because they identify the stored widths. */
+  readonly columns: Readonly<Record<string, Column<Row>>>
+  readonly rows: readonly Row[]
+  readonly keyOf: (row: Row) => string
+}
+
+export const DataTable = <Row,>({ label, columns, rows, keyOf }: Props<Row>) => (
+  <div class="table-scroller data-table">
+    <table aria-label={label}>
+      <thead {...RESIZE_HANDLERS}>
+        <tr>
+          {Object.entries(columns).map(([column, [title, kind]]) => (
+            <Heading key={column} column={column} kind={kind} rem={column.endsWith('name') ? 12 : 0}>
+              {title}
+            </Heading>
+          ))}
+        </tr>
+      </thead>
+      <tbody>
+        {rows.map((row) => (
+          <tr key={keyOf(row)}>
+            {Object.entries(columns).map(([column, [, kind, cell]]) => (
+              <td key={column} class={kind} data-column={column} style={widthStyle(column)}>
+                {cell(row)}
+              </td>
+            ))}
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  </div>
+)
