@@ -21,7 +21,7 @@ export const DataTable = <Row,>({ label, columns, rows, keyOf }: Props<Row>) => 
       <thead {...RESIZE_HANDLERS}>
         <tr>
           {Object.entries(columns).map(([column, [title, kind]]) => (
-            <Heading key={column} column={column} kind={kind} rem={column.endsWith('name') ? 12 : 0}>
+            <Heading key={column} column={column} kind={kind} rem={kind === 'text' ? 12 : 6}>
               {title}
             </Heading>
           ))}

@@ -80,7 +80,7 @@ function Peers({ peers }: { peers: readonly SwarmPeer[] }) {
         rows={peers}
         keyOf={keyOf}
         columns={{
-          'peer-name': [t.columns.address, 'text', endpointOf],
+          'peer-address': [t.columns.address, 'text', endpointOf],
           'peer-client': [t.columns.client, 'text', clientOf],
           'peer-left': [
             t.columns.left,

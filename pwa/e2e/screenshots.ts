@@ -9,7 +9,7 @@ import { parseArgs } from 'node:util'
 import { chromium, type Page } from '@playwright/test'
 import { waitForScreen } from './support/accessibility.ts'
 import { type Agent, startCluster } from './support/agent.ts'
-import { addLibrary, addSeries, connectTo } from './support/library.ts'
+import { addSeries, connectTo } from './support/library.ts'
 import { DESKTOP, launchOptions, PHONE, Testbed } from './support/testbed.ts'
 
 /** Budget for all screenshots together, in bytes. */
@@ -19,8 +19,6 @@ const IMAGE_QUALITY = 82
 const TIMEOUT_MS = 60_000
 /** Time to collect data for the charts and the consistency checks, in milliseconds. */
 const PLOT_WARM_UP_MS = 15_000
-/** Number of torrents besides the ten samples. */
-const LIBRARY_SIZE = 190
 const MB = 1_000_000
 
 const { out, only: onlyPattern } = parseArgs({
@@ -32,17 +30,23 @@ const { out, only: onlyPattern } = parseArgs({
 /** Selects the images by file name. */
 const only = new RegExp(onlyPattern)
 
-/** `[name, megabytes]`, including long and right-to-left names. */
+/** `[name, megabytes, category]`, including long and right-to-left names. */
 const SEEDED_SAMPLES = [
-  ['debian-13.2.0-amd64-netinst.iso', 62],
-  ['Archive of the village choir, all concerts since 1987, recorded from the gallery.flac', 48],
-  ['موسيقى الصحراء.mp3', 9],
-  ['Observaciones del cometa.tar', 27],
+  ['Archive of the village choir, all concerts since 1987.flac', 148, 'music'],
+  ['موسيقى الصحراء.mp3', 9, 'music'],
+  ['Observaciones del cometa.tar', 27, 'datasets'],
+  ['Goldberg Variations.flac', 212, 'music'],
+  ['alpine-standard-3.22.iso', 245, 'linux'],
+  ['Hive temperatures 2025.csv', 18, 'datasets'],
+  ['Elephants Dream.mp4', 164, 'films'],
+  ['raspios-lite-arm64.img.xz', 431, 'linux'],
+  ['Big Buck Bunny.mp4', 276, 'films'],
+  ['debian-13.2.0-netinst.iso', 784, 'linux'],
 ] as const
 const DOWNLOADING_SAMPLES = [
-  ['Open Street Map of the Pyrenees.pbf', 96],
-  ['Sintel, 4K.mkv', 120],
-  ['Lectures on beekeeping.mp4', 74],
+  ['Lectures on beekeeping.mp4', 374, 'films'],
+  ['Map of the Pyrenees.pbf', 496, 'datasets'],
+  ['Sintel, 4K.mkv', 920, 'films'],
 ] as const
 
 /** Creates a sparse file. */
@@ -53,25 +57,30 @@ function createSparseFile(folder: string, name: string, megabytes: number): stri
   return path
 }
 
-/** Adds torrents that are seeding, downloading slowly, paused and without peers. */
-async function addSampleTorrents(agent: Agent, seeder: Agent): Promise<void> {
-  await seeder.run('limit', '--up', '900kB')
-  for (const [name, megabytes] of SEEDED_SAMPLES)
-    await agent.publish(createSparseFile(agent.downloads, name, megabytes))
+/** Adds torrents that are seeding, downloading, paused and without peers. The two agents trade with each other. */
+async function addSampleTorrents(agent: Agent, other: Agent): Promise<void> {
+  const client = await connectTo(agent)
+  await addSeries(client)
+  await agent.run('add', `magnet:?xt=urn:btih:${'5'.repeat(40)}&dn=A%20rare%20recording`)
+  await other.run('limit', '--up', '7MB', '--down', '2MB')
+  for (const [name, megabytes, category] of SEEDED_SAMPLES) {
+    const path = createSparseFile(agent.downloads, name, megabytes)
+    const { infoHash, magnet } = await client.request({ command: 'publish', path })
+    await client.request({ command: 'set-category', torrents: [infoHash], category })
+    if (megabytes > 250) await other.run('add', `${magnet}&x.pe=127.0.0.1:${agent.peerPort}`)
+  }
+  client.close()
   const recordings = join(agent.downloads, 'Field recordings')
   mkdirSync(recordings)
   for (const name of ['Dawn.flac', '.DS_Store']) createSparseFile(recordings, name, 1)
-  const photos = join(seeder.downloads, 'Photographs of the summer')
+  const photos = join(other.downloads, 'Photographs of the summer')
   mkdirSync(photos)
-  for (const month of ['June', 'July', 'August']) createSparseFile(photos, `${month}.zip`, 21)
+  for (const month of ['June', 'July', 'August']) createSparseFile(photos, `${month}.zip`, 71)
   createSparseFile(photos, 'Walk to the lake.mp4', 34)
-  const magnets = [await seeder.publish(photos)]
-  for (const [name, megabytes] of DOWNLOADING_SAMPLES)
-    magnets.push(await seeder.publish(createSparseFile(seeder.downloads, name, megabytes)))
-  for (const magnet of magnets) await agent.run('add', magnet)
-  await agent.run('add', `magnet:?xt=urn:btih:${'5'.repeat(40)}&dn=A%20rare%20recording`)
-  await agent.run('limit', '--schedule', '08:00-18:00/mon-fri', '--alternative-down', '500kB')
-  await agent.run('queue', '--max-downloads', '3')
+  await agent.run('add', '--category', 'photos', await other.publish(photos))
+  for (const [name, megabytes, category] of DOWNLOADING_SAMPLES)
+    await agent.run('add', '--category', category, await other.publish(createSparseFile(other.downloads, name, megabytes)))
+  await agent.run('limit', '--schedule', '01:00-05:00/mon-fri', '--alternative-down', '20MiB')
   await agent.run('pause', 'Observaciones del cometa.tar')
 }
 
@@ -140,6 +149,7 @@ async function openScreen(page: Page, screen: Screen): Promise<void> {
   }
   if (screen === 'plots') await page.evaluate("document.querySelector('#elections').scrollIntoView()")
   if (screen === 'cluster') await sleep(PLOT_WARM_UP_MS)
+  if (screen === 'transfers') await page.evaluate('document.activeElement.blur()')
   // Wait for the next patches, which bring rates and details.
   await page.waitForTimeout(700)
 }
@@ -164,6 +174,7 @@ const DETAILS: Record<string, readonly [Screen, (page: Page) => Promise<unknown>
   tree: [
     'transfers',
     async (page) => {
+      await page.evaluate("document.querySelector('.scroll-area')?.scrollTo(0, 9999)")
       await page.getByRole('link', { name: /The Apiary/ }).click()
       await page.getByRole('checkbox', { name: 'Season 1' }).uncheck()
       await click(page, 'Season 2')
@@ -230,13 +241,9 @@ try {
   mkdirSync(out, { recursive: true })
   const [cluster, seeder] = await Promise.all([startCluster(testbed), testbed.startAgent('seeder')])
   const { agent } = cluster
-  const client = await connectTo(agent)
-  await addLibrary(client, agent, LIBRARY_SIZE)
-  await addSeries(client)
-  client.close()
   await addSampleTorrents(agent, seeder)
   const all = JSON.parse(await agent.run('list', '--json')) as { infoHash: string; addedAt: number }[]
-  const rows = all.sort((a, b) => a.addedAt - b.addedAt).slice(LIBRARY_SIZE + 1)
+  const rows = all.sort((a, b) => a.addedAt - b.addedAt).slice(2)
   const stopAnnounces = generateAnnounces(
     [...cluster.httpPorts.values()],
     rows.map(({ infoHash }) => infoHash),

@@ -48,7 +48,7 @@ export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
   ],
   size: [5, AMOUNT, (row, language) => !isSizeUnknown(row) && formatBytes(row.sizeBytes, language)],
   progress: [
-    6,
+    6.5,
     'numeric',
     (row, language) => (
       <>
