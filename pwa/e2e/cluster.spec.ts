@@ -8,7 +8,7 @@ import { expect, type Page } from '@playwright/test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
-import { assertNoCoveredControls, checkAccessibility } from './support/accessibility.ts'
+import { assertNoCoveredControls, checkAccessibility, checkCurrentScreen } from './support/accessibility.ts'
 import { type Agent, startCluster } from './support/agent.ts'
 import { addSeries, connectTo } from './support/library.ts'
 import { openSettings } from './support/settings.ts'
@@ -220,7 +220,7 @@ test('names and finds the swarms of torrents that only the agent knows', async (
   const client = await connectTo(agent)
   testbed.defer(() => client.close())
   const infoHash = await addSeries(client)
-  const page = await testbed.openPage(agent.url, DESKTOP)
+  const page = await testbed.openPage(agent.url, DESKTOP, { bypassCSP: true })
   await page.getByRole('link', { name: 'Cluster' }).click()
   await page.getByRole('link', { name: 'Configuration' }).click()
   const http = Number(await page.getByText('HTTP port').locator('+ dd').textContent())
@@ -233,15 +233,17 @@ test('names and finds the swarms of torrents that only the agent knows', async (
   await page.getByRole('searchbox').fill('APIA')
   await expect(links).toHaveText(['The Apiary'])
   await expect(page.getByText('1 swarm', { exact: true })).toBeVisible()
+  await checkCurrentScreen(page, 'the table of swarms')
   await links.click()
   await expect(page.getByRole('heading', { name: 'The Apiary' })).toBeVisible()
   await expect(page.getByRole('row', { name: '127.0.0.1:7001' })).toContainText('qBittorrent 5.1.4')
-  await checkAccessibility(
-    testbed,
-    agent.url,
-    async () => ['#/cluster/swarms', `#/cluster/swarms/${infoHash}`],
-    true,
-  )
+  await checkCurrentScreen(page, 'the table of peers')
+  await page.setViewportSize(PHONE.viewport)
+  await page.getByRole('list', { name: 'Peers' }).waitFor()
+  await checkCurrentScreen(page, 'the list of peers')
+  await page.getByRole('link', { name: 'Back' }).click()
+  await page.getByRole('list', { name: 'Swarms' }).getByText('The Apiary').waitFor()
+  await checkCurrentScreen(page, 'the list of swarms')
 })
 
 test('shows a stopped single replica, and new links name its new ports', async ({ testbed }) => {

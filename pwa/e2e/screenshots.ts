@@ -79,7 +79,12 @@ async function addSampleTorrents(agent: Agent, other: Agent): Promise<void> {
   createSparseFile(photos, 'Walk to the lake.mp4', 34)
   await agent.run('add', '--category', 'photos', await other.publish(photos))
   for (const [name, megabytes, category] of DOWNLOADING_SAMPLES)
-    await agent.run('add', '--category', category, await other.publish(createSparseFile(other.downloads, name, megabytes)))
+    await agent.run(
+      'add',
+      '--category',
+      category,
+      await other.publish(createSparseFile(other.downloads, name, megabytes)),
+    )
   await agent.run('limit', '--schedule', '01:00-05:00/mon-fri', '--alternative-down', '20MiB')
   await agent.run('pause', 'Observaciones del cometa.tar')
 }
