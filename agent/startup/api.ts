@@ -109,10 +109,10 @@ export async function openControlApi(
 
 function startSpeedHistory({ shutdownCleanups }: StartupContext, { agent }: MetricSources): SpeedHistory {
   const history = new SpeedHistory()
-  const timer = setInterval(
-    () => history.sample(agent.getTransferTotals(), performance.now()),
-    SAMPLE_INTERVAL_MS,
-  )
+  const sample = (): void => history.sample(agent.getTransferTotals(), performance.now())
+  // The first sample has no rate. It is the base for the next one.
+  sample()
+  const timer = setInterval(sample, SAMPLE_INTERVAL_MS)
   shutdownCleanups.push(() => clearInterval(timer))
   return history
 }

@@ -57,7 +57,7 @@ function createSparseFile(folder: string, name: string, megabytes: number): stri
   return path
 }
 
-/** Adds torrents that are seeding, downloading, paused and without peers. The two agents trade with each other. */
+/** Adds torrents that are seeding, downloading, paused and without peers. */
 async function addSampleTorrents(agent: Agent, other: Agent): Promise<void> {
   const client = await connectTo(agent)
   await addSeries(client)

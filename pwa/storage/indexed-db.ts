@@ -13,7 +13,7 @@ export type PairedAgent = {
   readonly name: string
   /** The secret token for its control port. */
   readonly token: string
-  /** The ID that the agent at this origin last reported. Commands carry it, so that no other agent runs them. */
+  /** The ID that the agent last reported. Commands carry it, so that no other agent runs them. */
   readonly agentId?: string
 }
 

@@ -118,7 +118,7 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
 
 const MAX_SKIPPED_PATHS_SHOWN = 10
 
-/** The link, with the same report as `skep share` prints. The report takes the focus from the removed form. */
+/** The link, with the report that `skep share` prints. The report takes the focus from the removed form. */
 function Published({
   path,
   infoHash,

@@ -21,7 +21,8 @@ import { read, write } from '../../storage/indexed-db.ts'
 
 export type ColumnName = Exclude<Order, 'rate'>
 /**
- * `rem` is the smallest automatic width. A `numeric` column is aligned right. A `descending` one first shows its largest value.
+ * `rem` is the smallest automatic width. A `numeric` column is aligned right. A `descending` one
+ * first shows its largest value.
  */
 type Column = readonly [
   rem: number,

@@ -126,7 +126,7 @@ export class AgentSupervisor {
     this.start(args, variables, dataDir)
   }
 
-  /** Restarts the agent if a replica has other addresses or ports now, because links and announces name them. */
+  /** Restarts the agent if the addresses or ports of a replica have changed, because links name them. */
   updateReplica(index: number, endpoints: ReplicaEndpoints): void {
     const before = endpointVariables(this.replicas)
     this.replicas = this.replicas.with(index, endpoints)
@@ -238,11 +238,7 @@ ${webUiText}
  * Returns the announce URLs for the agent. A non-loopback address comes first if there is one, because the
  * tracker returns the announce's source address to other peers.
  */
-export function agentAnnounceUrls(
-  host: string,
-  udpPort: number,
-  allowPrivate: Settings['allowPrivate'],
-): string[] {
+function agentAnnounceUrls(host: string, udpPort: number, allowPrivate: Settings['allowPrivate']): string[] {
   const all = addressesForHost(host)
   const [nearest, other] = all.filter((address) => addressRejectionNote(address, allowPrivate) === '')
   return [other, nearest ?? all[0]]
