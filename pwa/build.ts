@@ -16,7 +16,8 @@ import { manifest } from './manifest.ts'
 const MAX_FIRST_LOAD_BYTES = 30 * 1024
 const TABLE_FILES = /^assets\/table\d*\./
 /** The modules that the desktop's table needs for its first paint. */
-const TABLE_MODULES = /desktop[\\/](table|columns|column-widths|heading|cursor|sidebar)\.|command-button/
+const TABLE_MODULES =
+  /desktop[\\/](table|columns|cursor|sidebar)\.|column-widths|table[\\/]heading|command-button/
 const PRELOADED_FILES = /\.css$|\/(table|lazy-messages|fields|screen|api)\.js$/
 const BUILD_OUTPUT_DIR = join(import.meta.dirname, 'built')
 
@@ -25,7 +26,7 @@ const BUILD_OUTPUT_DIR = join(import.meta.dirname, 'built')
  * both pages.
  */
 const isSharedModule = (path: string): boolean =>
-  !/^(main|app|tracker|launch|views|cluster)\b|cluster|peer-id|elections|history|invariants|\.(css|html)$/.test(
+  !/^(main|app|tracker|launch|views|components.table|cluster)\b|cluster|peer-id|elections|history|invariants|\.(css|html)$/.test(
     relative(import.meta.dirname, path),
   )
 

@@ -1,9 +1,9 @@
 // A table of swarms or peers for wide windows, with the headings and styles of the torrent table.
 
 import type { ComponentChildren } from 'preact'
-import { widthStyle } from '../views/desktop/column-widths.ts'
-import { Heading } from '../views/desktop/heading.tsx'
-import { RESIZE_HANDLERS } from '../views/desktop/resize.ts'
+import { widthStyle } from '../components/table/column-widths.ts'
+import { Heading } from '../components/table/heading.tsx'
+import { RESIZE_HANDLERS } from '../components/table/resize.ts'
 
 type Column<Row> = readonly [title: string, kind: 'text' | 'numeric', cell: (row: Row) => ComponentChildren]
 

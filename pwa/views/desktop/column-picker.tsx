@@ -1,9 +1,9 @@
 // A popover in which the user chooses the table's columns.
 
 import { Switch } from '../../components/switch.tsx'
+import { saveWidths } from '../../components/table/resize.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { ALL_COLUMNS, chosenColumns, showColumn } from './columns.tsx'
-import { saveWidths } from './resize.ts'
 import '../../styles/screens.css'
 
 export function ColumnPicker() {

@@ -5,7 +5,7 @@ import { openDialog, runAction, selectedTorrents, visibleSelectedTorrents } from
 import { route, rowOf, visibleTorrents } from '../../state/store.ts'
 import { cursor, openDetails, rowElementId, selectRow } from './cursor.ts'
 
-export { RESIZE_HANDLERS } from './resize.ts'
+export { RESIZE_HANDLERS } from '../../components/table/resize.ts'
 
 const ROWS_PER_PAGE = 20
 const CURSOR_STEPS: Readonly<Record<string, number>> = {
