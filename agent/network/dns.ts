@@ -1,5 +1,6 @@
-// A DNS stub resolver (RFC 1035) for `--bind-interface`, because the system resolver's sockets cannot be
-// bound to an interface. It reads /etc/hosts first. It has no search domains, no mDNS and no TCP fallback.
+// A DNS stub resolver (RFC 1035) for the cases that the system's resolver cannot handle: sockets that are
+// bound to an interface, and lookups that must not delay the exit.
+// It reads /etc/hosts first. It has no search domains, no mDNS and no TCP fallback.
 
 import { randomInt } from 'node:crypto'
 import type { Socket } from 'node:dgram'
@@ -59,7 +60,7 @@ async function query(
   const request = dnsPacket.encode({ id, flags: dnsPacket.RECURSION_DESIRED, questions: [{ name, type }] })
   const socket = bindUdpFor(host)
   const { promise, resolve } = Promise.withResolvers<readonly string[] | null>()
-  const timer = setTimeout(resolve, QUERY_TIMEOUT_MS, null)
+  const timer = setTimeout(resolve, QUERY_TIMEOUT_MS, null).unref()
   socket.on('error', () => resolve(null))
   socket.on('message', (bytes) => {
     const response = decodeDnsResponse(bytes)

@@ -133,6 +133,15 @@ export class Network {
   readonly lookup = async (host: string): Promise<readonly string[]> =>
     isIP(host) !== 0 ? [host] : this.isProxied ? [] : await this.lookUpWithoutProxy(host)
 
+  /**
+   * Like `lookup`, for a name on the Internet, and without keeping the process alive. A call of the system's
+   * resolver cannot be canceled, so an unreachable DNS server would delay the exit by ten seconds.
+   */
+  async lookUpInBackground(host: string): Promise<readonly string[]> {
+    if (!this.isDirect) return await this.lookup(host)
+    return await lookUpOverUdp(host, [], (server) => this.bindUdpFor(server).unref())
+  }
+
   private async lookUpWithoutProxy(host: string): Promise<readonly string[]> {
     if (this.boundInterface === null) return (await lookup(host, { all: true })).map(({ address }) => address)
     return await lookUpOverUdp(host, this.options.dnsServers ?? [], (server) => this.bindUdpFor(server))

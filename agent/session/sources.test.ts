@@ -213,7 +213,11 @@ test('DHT nodes of a torrent are contacted, unless it is private or their addres
     allowed.on('message', (bytes) => isDht(bytes) && resolve()),
   )
   const trackers = [allowed, ofPrivate].map((socket) => `udp://${node(socket).join(':')}`)
-  const { client } = await startTestAgent(await makeTempDir(t), { dht: 'on', dhtBootstrap: [], trackers })
+  const { client } = await startTestAgent(await makeTempDir(t), {
+    dht: 'on',
+    dhtBootstrap: ['127.0.0.1:9'],
+    trackers,
+  })
   await addTorrentFile(client, makeTorrentFile('private', { nodes: [node(ofPrivate)] }, true).bytes)
   await waitForTorrent(client, ({ state }) => state === 'downloading')
   await addTorrentFile(

@@ -11,12 +11,12 @@ import { decodeSavedState, encodeSavedState, MAX_SAVED_NODES } from './persisten
 import { DhtLookupSchedule, type DhtMode, type DhtTorrent, type ScheduledTorrent } from './schedule.ts'
 
 /** Default bootstrap nodes of the public DHT. */
-export const DEFAULT_BOOTSTRAP_NODES = [
+export const DEFAULT_BOOTSTRAP_NODES: readonly string[] = [
   'dht.libtorrent.org:25401',
   'router.bittorrent.com:6881',
   'dht.transmissionbt.com:6881',
   'router.utorrent.com:6881',
-] as const
+]
 
 const BUSY_TICK_INTERVAL_MS = 200
 const IDLE_TICK_INTERVAL_MS = 1000
@@ -194,7 +194,9 @@ export class Dht {
       const { id } = this.nodes[0]!.node
       udpPort.send(encodeQuery(transaction, id, { method: 'ping' }, true), port, host)
     }
-    return (await network.lookup(host).catch(() => [])).map((address) => ({ address, port }))
+    const isDefaultNode = DEFAULT_BOOTSTRAP_NODES.includes(hostPort)
+    const found = isDefaultNode ? network.lookUpInBackground(host) : network.lookup(host)
+    return (await found.catch(() => [])).map((address) => ({ address, port }))
   }
 
   private async searchAndAnnounceTorrent(torrent: ScheduledTorrent): Promise<void> {
