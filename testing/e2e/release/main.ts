@@ -2,7 +2,7 @@
 // and runs smoke.ts against it as a user without privileges, in a network namespace.
 
 import assert from 'node:assert/strict'
-import { chmodSync, chownSync, cpSync, globSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { chmodSync, chownSync, cpSync, globSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
@@ -18,6 +18,7 @@ const NOBODY = 65534
 const AS_NOBODY = ['setpriv', `--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups']
 const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin'
 const TIMEOUT_MS = 300_000
+const OLD_NODE = 'data:text/javascript,Object.defineProperty(process.versions,"node",{value:"20.0.0"})'
 
 /** Runs a command and returns its output. Rejects if it fails. */
 async function run(command: readonly string[], cwd: string, env = process.env): Promise<string> {
@@ -26,16 +27,16 @@ async function run(command: readonly string[], cwd: string, env = process.env): 
   return out
 }
 
-/** Runs smoke.ts in new namespaces, after the shell commands in `setup`. `skep` is the command to test. */
-async function smokeTest(skep: readonly string[], cwd: string, env: NodeJS.ProcessEnv, setup = ':') {
+/** Runs a script of this folder in new namespaces, after the shell commands in `setup`. */
+async function runIsolated([script, ...args]: readonly string[], cwd: string, env: NodeJS.ProcessEnv, setup = ':') {
   const unshare = ['unshare', '--net', '--pid', '--fork', '--kill-child', '--mount-proc']
   const shell = ['sh', '-ec', `ip link set lo up; ${setup}; "$@"`, 'sh']
-  await run(
-    [...unshare, ...shell, process.execPath, join(import.meta.dirname, 'smoke.ts'), ...skep],
-    cwd,
-    env,
-  )
+  await run([...unshare, ...shell, process.execPath, join(import.meta.dirname, script!), ...args], cwd, env)
 }
+
+/** `skep` is the command to test. */
+const smokeTest = (skep: readonly string[], cwd: string, env: NodeJS.ProcessEnv, setup?: string) =>
+  runIsolated(['smoke.ts', ...skep], cwd, env, setup)
 
 /** The artifacts, and the directories in which the scenarios install them. */
 class Installations {
@@ -114,9 +115,8 @@ async function testGlobalInstall(all: Installations): Promise<string> {
   await run([...AS_NOBODY, 'npm', 'install', '--global', join(all.dist, FILE_NAMES.package)], home, env)
   const size = await all.sizeOf(join(home, 'lib'))
   await smokeTest([...AS_NOBODY, 'skep'], home, env)
-  const oldNode = 'data:text/javascript,Object.defineProperty(process.versions,"node",{value:"20.0.0"})'
   await assert.rejects(
-    run([process.execPath, '--import', oldNode, join(home, 'bin/skep')], home, env),
+    run([process.execPath, '--import', OLD_NODE, join(home, 'bin/skep')], home, env),
     /exited with 70:\nskep: Node\.js 26 or later is required/,
   )
   return size
@@ -128,6 +128,31 @@ async function testNpx(all: Installations): Promise<void> {
   const npx = [...AS_NOBODY, 'npx', '--yes', '--package', join(all.dist, FILE_NAMES.package), 'skep']
   assert.equal(await run([...npx, '--version'], home, env), `${VERSION}\n`)
   await smokeTest(npx, home, { ...env, npm_config_offline: 'true' })
+}
+
+/** Installs the package in an empty project, checks the types of the examples, and runs them. */
+async function testLibrary(all: Installations): Promise<void> {
+  const home = all.createHome('library')
+  const env = await all.npmEnvironment(home)
+  writeFileSync(join(home, 'package.json'), '{ "type": "module" }')
+  await run(['npm', 'install', join(all.dist, FILE_NAMES.package)], home, env)
+  cpSync(join(ROOT, 'examples'), home, { recursive: true })
+  // This fails to compile if a declaration is missing and its type has become `any`.
+  const misuse = `import { connectAgent, connectTracker } from 'skep'
+    // @ts-expect-error
+    connectTracker('').cluster.noSuchMethod()
+    // @ts-expect-error
+    void (await connectAgent('', { token: '' })).request({ command: 'no-such-command' })`
+  writeFileSync(join(home, 'misuse.ts'), misuse)
+  const flags = ['--noEmit', '--strict', '--module', 'nodenext', '--target', 'esnext']
+  await run([join(ROOT, 'node_modules/.bin/tsc'), ...flags, ...globSync('*.ts', { cwd: home })], home, env)
+  await runIsolated(['examples.ts'], home, env)
+  for (const proto of ['skep/tracker/v1/tracker', 'skep/cluster/v1/cluster', 'buf/validate/validate'])
+    await run([process.execPath, '--eval', `require.resolve('skep/proto/${proto}.proto')`], home, env)
+  await assert.rejects(
+    run([process.execPath, '--import', OLD_NODE, 'download.ts'], home, env),
+    /skep needs Node\.js 26 or later/,
+  )
 }
 
 /** Runs the image as a container engine would: with its own configuration, and a read-only root. */
@@ -182,6 +207,7 @@ async function testRelease(suite: Suite, options: { dist?: string }): Promise<un
   await suite.scenario('the archive runs from a read-only directory', () => testArchive(all))
   await suite.scenario('the package runs after npm install --global', () => testGlobalInstall(all))
   await suite.scenario('the package runs with npx', () => testNpx(all))
+  await suite.scenario("the library's examples compile and run in an empty project", () => testLibrary(all))
   await suite.scenario('the image runs with a read-only root', () => testImage(all))
   return suite.scenario('the packaged charts render as their sources do', () => testCharts(all))
 }
