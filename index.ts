@@ -9,4 +9,11 @@ export {
   type ShareOptions,
 } from './agent/library/agent.ts'
 export type { Torrent, TorrentFile, TorrentStatus } from './agent/library/torrent.ts'
-export { connectTracker, type RunningTracker, startTracker, type TrackerClient, type TrackerClientOptions, type TrackerOptions } from './tracker/library.ts'
+export {
+  connectTracker,
+  type RunningTracker,
+  startTracker,
+  type TrackerClient,
+  type TrackerClientOptions,
+  type TrackerOptions,
+} from './tracker/library.ts'

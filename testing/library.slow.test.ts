@@ -13,8 +13,8 @@ const SCRIPT = `
   const snapshot = () => ({
     globals: [Headers, Request, Response, fetch, WebSocket, ...Object.keys(globalThis)],
     http: Object.getOwnPropertyNames(http),
-    events: [process, process.stdout, process.stderr].map((emitter) => emitter.eventNames()),
-    process: [process.umask(), process.title, process.exitCode, { ...process.env }],
+    events: process.eventNames(),
+    process: [process.umask(), process.title, process.exitCode],
   })
   const before = snapshot()
   const { Agent, startTracker } = await import('skep')

@@ -4,8 +4,7 @@ import { access, constants, mkdtemp, realpath, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { openLogger } from '@skep/runtime/log.ts'
-import { mergeLayers } from '@skep/runtime/options/layers.ts'
-import { optionKeys } from '@skep/runtime/options/options.ts'
+import { resolveOptions } from '@skep/runtime/options/flags.ts'
 import type { PublishReport } from '@skep/wire/agent/control.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
 import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
@@ -18,7 +17,7 @@ import {
   runShutdownCleanups,
   type StartupContext,
 } from '../startup/agent.ts'
-import { AGENT_OPTION_TABLE, type AgentConfig } from '../startup/options.ts'
+import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { withOwnAddresses } from './link.ts'
 import { loadSource } from './source.ts'
@@ -81,7 +80,7 @@ export class Agent implements AsyncDisposable {
 
   /** Starts an agent. Rejects if an option is invalid, or if the listen port or `dataDir` is in use. */
   static async start(options: AgentOptions = {}): Promise<Agent> {
-    const config = configOf({ listenPort: 0, ...options })
+    const { config } = resolveOptions(AGENT_OPTION_TABLE, { ...options, listenPort: options.listenPort ?? 0 })
     const dataDir = options.dataDir ?? (await mkdtemp(join(tmpdir(), '.skep-')))
     const context: StartupContext = {
       // Without a download directory, each torrent may write only below its own directory.
@@ -170,12 +169,3 @@ export class Agent implements AsyncDisposable {
 
 /** Maximum time that `share` waits for the router, so that the link can name the external address. */
 const ROUTER_WAIT_MS = 2000
-
-/** Validates the options as `skep agent` does, and fills in the defaults. The environment is not read. */
-function configOf(options: Partial<AgentConfig>): AgentConfig {
-  const given = optionKeys(AGENT_OPTION_TABLE).filter((key) => (options[key] ?? null) !== null)
-  const flags = new Map(given.map((key) => [key, options[key]]))
-  const merged = mergeLayers(AGENT_OPTION_TABLE, { flags, environment: {}, file: null })
-  if (!merged.ok) throw new CommandError('malformed', merged.errors.join('; '))
-  return merged.config
-}

@@ -2,7 +2,16 @@
 // and runs smoke.ts against it as a user without privileges, in a network namespace.
 
 import assert from 'node:assert/strict'
-import { chmodSync, chownSync, cpSync, globSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  chownSync,
+  cpSync,
+  globSync,
+  mkdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { join, resolve } from 'node:path'
 import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
@@ -28,7 +37,12 @@ async function run(command: readonly string[], cwd: string, env = process.env): 
 }
 
 /** Runs a script of this folder in new namespaces, after the shell commands in `setup`. */
-async function runIsolated([script, ...args]: readonly string[], cwd: string, env: NodeJS.ProcessEnv, setup = ':') {
+async function runIsolated(
+  [script, ...args]: readonly string[],
+  cwd: string,
+  env: NodeJS.ProcessEnv,
+  setup = ':',
+) {
   const unshare = ['unshare', '--net', '--pid', '--fork', '--kill-child', '--mount-proc']
   const shell = ['sh', '-ec', `ip link set lo up; ${setup}; "$@"`, 'sh']
   await run([...unshare, ...shell, process.execPath, join(import.meta.dirname, script!), ...args], cwd, env)
