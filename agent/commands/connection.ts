@@ -59,7 +59,10 @@ export class AgentClient {
     })
   }
 
-  /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `ExitError`. `signal` closes the connection. */
+  /**
+   * Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `ExitError`. `signal` closes
+   * the connection.
+   */
   static async open(address: string, token: string, signal?: AbortSignal): Promise<AgentClient> {
     signal?.throwIfAborted()
     const hostPort = address.replace(HTTPS_PREFIX_PATTERN, '')

@@ -1,4 +1,5 @@
-// Tests `skep share` and `skep download` as processes on loopback. `npm run e2e -- share` has the other clients.
+// Tests `skep share` and `skep download` as processes on loopback. `npm run e2e -- share` has the other
+// clients.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'

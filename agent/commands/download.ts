@@ -138,7 +138,7 @@ function abortWhenStalled(torrent: Torrent, timeoutMs: number): AbortSignal {
 }
 
 /** A pattern without a slash also matches the name of a file in any directory. */
-export const filterOf =
+const filterOf =
   (patterns: readonly string[]): FileFilter =>
   ({ file, path }) =>
     patterns.some(

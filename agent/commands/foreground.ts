@@ -1,4 +1,5 @@
-// What `skep share` and `skep download` have in common: the network flags, the status line and the exit codes.
+// What `skep share` and `skep download` have in common: the network flags, the status line and the exit
+// codes.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Command, ExitError } from '@skep/runtime/command.ts'
@@ -42,7 +43,9 @@ export const addNetworkFlags = (command: Command): Command =>
     .option('--bind-interface <interface>', 'The only network interface to use, such as that of a VPN.')
     .option('--proxy <url>', 'SOCKS5 proxy for all traffic.')
 
-/** Returns the agent's options. A VPN or proxy that is set for `skep agent` in the environment applies too. */
+/**
+ * Returns the agent's options. A VPN or proxy that is set for `skep agent` in the environment applies too.
+ */
 export function agentOptionsOf(command: Command): AgentOptions {
   const { config } = resolveConfig(command, AGENT_OPTION_TABLE, process.env)
   const { maxDown, maxUp, bindInterface, proxy, listenHost, trackers, dht, lsd, portMapping } = config

@@ -53,7 +53,9 @@ export async function shareCommand(args: string[]): Promise<number> {
   })
 }
 
-/** Returns the given trackers, or else those of the running Skep, whose addresses a VPN or proxy must hide. */
+/**
+ * Returns the given trackers, or else those of the running Skep, whose addresses a VPN or proxy must hide.
+ */
 function trackersOf({ trackers = [], bindInterface, proxy }: AgentOptions, lan: boolean): readonly string[] {
   if (trackers.length > 0 || bindInterface || proxy) return trackers
   return runningTrackerAnnounceUrls()

@@ -12,7 +12,8 @@ import type { AgentConfig } from '../startup/options.ts'
 
 /**
  * Resolves a magnet link, an info-hash, or the URL, path or bytes of a .torrent file. Rejects with a
- * `CommandError` if it is invalid or cannot be downloaded, and with the system's error for an unreadable file.
+ * `CommandError` if it is invalid or cannot be downloaded, and with the system's error for an unreadable
+ * file.
  */
 export async function loadSource(
   source: string | Uint8Array,

@@ -150,7 +150,9 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
   }
 }
 
-/** The session reports problems as text. A full disk gets the system's error code, so callers can test for it. */
+/**
+ * The session reports problems as text. A full disk gets the system's error code, so callers can test for it.
+ */
 const errorOfProblem = (problem: string): Error =>
   /^the disk is full|\bENOSPC\b|\bEDQUOT\b/.test(problem)
     ? Object.assign(new Error('the disk is full'), { code: 'ENOSPC' })

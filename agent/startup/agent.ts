@@ -101,8 +101,8 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
 }
 
 /**
- * Starts the part of an agent that transfers torrents. `overrides` applies to the record of each saved torrent.
- * The caller must call `runShutdownCleanups`, even if this rejects.
+ * Starts the part of an agent that transfers torrents. `overrides` applies to the record of each saved
+ * torrent. The caller must call `runShutdownCleanups`, even if this rejects.
  */
 export async function openSession(
   context: StartupContext,

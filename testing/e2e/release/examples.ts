@@ -1,5 +1,5 @@
-// Runs the library's examples in the working directory, where the npm package is installed. main.ts starts this
-// script in a network namespace. Each example must end by itself.
+// Runs the library's examples in the working directory, where the npm package is installed. main.ts starts
+// this script in a network namespace. Each example must end by itself.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'

@@ -30,10 +30,7 @@ test('delivers Raft messages, batches and batch verdicts to their recipients, in
     await b!.waitUntil(() => b!.receivedFrames.length === 200)
     await c!.waitUntil(() => c!.receivedFrames.length === 1)
     await a!.waitUntil(() => a!.receivedFrames.length === 1)
-    const expected = Array.from({ length: 100 }, (_, i) => [
-      `1: raft 3/${i}`,
-      `1: batch 7.${i} ${i} bytes`,
-    ])
+    const expected = Array.from({ length: 100 }, (_, i) => [`1: raft 3/${i}`, `1: batch 7.${i} ${i} bytes`])
     assert.deepEqual(b!.receivedFrames, expected.flat())
     assert.deepEqual(c!.receivedFrames, ['1: raft 5/1'])
     assert.deepEqual(a!.receivedFrames, ['3: notice 7.5 1'])

@@ -1,4 +1,5 @@
-// Fuzz targets for blocklists, announces on the peer port, relayed SOCKS5 datagrams and port mapping responses.
+// Fuzz targets for blocklists, announces on the peer port, relayed SOCKS5 datagrams and port mapping
+// responses.
 
 import { Blocklist } from '@skep/agent/network/blocklist.ts'
 import { decodeUdpFrame } from '@skep/agent/network/socks.ts'
