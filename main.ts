@@ -30,6 +30,7 @@ const COMMANDS_BY_HEADING: Record<string, readonly (readonly [string, string, ()
     ],
   ],
   'Use a running Skep:': [
+    ['open', 'Open the web UI in a browser.', async () => (await import('./open.ts')).openCommand],
     [
       'agent',
       'Add and manage the torrents of a running agent, or run an agent without a tracker.',
@@ -124,6 +125,7 @@ async function completions(args: string[]): Promise<number> {
     subcommands: {
       ctl: await ctlShellCompletions(),
       bench: ['udp', 'bridge'],
+      open: flagsOf((await import('./open.ts')).newOpenCommand()),
       share: flagsOf(newShareCommand()),
       download: flagsOf(newDownloadCommand()),
       swarms: SWARMS_SHELL_COMPLETIONS,

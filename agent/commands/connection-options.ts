@@ -21,7 +21,7 @@ const TOKEN_PATTERN = /^[\w.~+/=-]{16,256}$/
 export const addConnectionOptions = (command: Command): Command =>
   command
     .option(
-      '--agent <host:port>',
+      '--control <host:port>',
       'Control address of the agent; https://HOST:PORT for TLS. Default: that of the running agent.',
     )
     .option('--ca <file>', 'Additional CA certificates to trust (PEM).')
@@ -45,9 +45,9 @@ export async function connectToAgent(
   options: OptionValues,
   environment: NodeJS.ProcessEnv,
 ): Promise<AgentClient> {
-  const { agent, ca, dataDir, tokenFile } = options
+  const { control: address, ca, dataDir, tokenFile } = options
   await trustCaFile(ca ?? null)
-  const given = agent === undefined ? undefined : normalizeAgentAddress(agent)
+  const given = address === undefined ? undefined : normalizeAgentAddress(address)
   const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || environment.SKEP_DATA_DIR)
   const isSelected = ({ kind, control }: Instance): boolean =>
     kind === 'agent' &&
@@ -70,7 +70,7 @@ function normalizeAgentAddress(text: string): string {
   const [, secure = '', hostPort = ''] = /^(https:\/\/)?([^/?#@]+)\/?$/i.exec(text) ?? []
   const url = URL.parse(`ws://${hostPort}`)
   if (url === null || url.host === '')
-    throw new UsageError(`--agent ${text}: expected HOST:PORT, such as 127.0.0.1:${CONTROL_PORT}`)
+    throw new UsageError(`--control ${text}: expected HOST:PORT, such as 127.0.0.1:${CONTROL_PORT}`)
   return `${secure.toLowerCase()}${url.hostname}:${url.port || CONTROL_PORT}`
 }
 
@@ -81,7 +81,7 @@ async function loadControlToken(
 ): Promise<string> {
   const path = file ?? instance?.secretFile ?? ''
   const fromFile = file !== undefined || variable === ''
-  if (fromFile && path === '') throw notRunningError('agent', ', or with --agent and --token-file')
+  if (fromFile && path === '') throw notRunningError('agent', ', or with --control and --token-file')
   const token = fromFile
     ? await readTrimmedFile(path).catch((error: unknown) => throwTokenFileError(path, error))
     : variable

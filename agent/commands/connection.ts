@@ -159,7 +159,7 @@ const unreachableError = (address: string, secure: boolean): ExitError =>
   new ExitError(
     secure
       ? `cannot connect to an agent at https://${address}; if its certificate is from a private CA, pass --ca`
-      : `cannot connect to an agent at ${address}; start one with skep agent, or pass --agent HOST:PORT (https://HOST:PORT for TLS)`,
+      : `cannot connect to an agent at ${address}; start one with skep agent, or pass --control HOST:PORT (https://HOST:PORT for TLS)`,
     UNAVAILABLE,
   )
 

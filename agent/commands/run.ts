@@ -78,7 +78,7 @@ export async function runAgent(args: string[]): Promise<number> {
     // Build the pairing instructions for the IPC message that tells `skep start` that the agent is ready.
     const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)
     const dataDirFlags = isDefaultDataDir ? [] : ['--data-dir', config.dataDir]
-    const newCodeHint = `${skepCommand()} ${quoteShellWords(['agent', 'pair', ...dataDirFlags])}`
+    const newCodeHint = `${skepCommand()} ${quoteShellWords(['open', ...dataDirFlags])}`
     const display = { hasColors: true, newCodeHint }
     process.send?.({ ...endpoints, invitation: formatPairingInstructions(issuePairingOffer(), display) })
     log.info({ reason: await signals.first }, 'shutting down; notifying trackers')

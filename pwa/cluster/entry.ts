@@ -13,9 +13,15 @@ const updateRoute = (): void => {
 }
 
 export async function openCluster(): Promise<void> {
-  addEventListener('hashchange', updateRoute)
+  // `skep open` puts a token in the URL fragment.
+  const token = /^#token=([\w-]+)$/.exec(location.hash)?.[1]
+  if (token !== undefined) history.replaceState(null, '', '#/cluster')
+  addEventListener('hashchange', () =>
+    location.hash.startsWith('#token=') ? location.reload() : updateRoute(),
+  )
   updateRoute()
-  currentPairedAgent.value = (await read('agents', 'own')) ?? null
+  if (token === undefined) currentPairedAgent.value = (await read('agents', 'own')) ?? null
+  else await signInToCluster(token)
 }
 
 export async function signInToCluster(token: string): Promise<void> {

@@ -123,6 +123,10 @@ test('a tracker without an agent shows its cluster only with a valid token, and 
   await page.getByRole('dialog').getByRole('button', { name: 'Stop' }).click()
   await expect(page.getByText(/role.*admin|admin.*role/)).toBeVisible()
   const address = `http://127.0.0.1:${http}/app`
+  // The link of `skep open` signs in, and its token leaves the address bar.
+  const linked = await testbed.openPage(`${address}#token=${token.trim()}`, PHONE)
+  await expect(linked.getByText(/is the only replica/)).toBeVisible()
+  expect(linked.url()).toBe(`${address}#/cluster`)
   await checkAccessibility(testbed, address, async (fresh) => {
     await fresh.getByLabel('Token').fill(token)
     await fresh.getByRole('button', { name: 'Connect' }).click()

@@ -17,7 +17,7 @@ import { OPTIONS } from '../../config/options.ts'
 import type { ResolvedTrackerConfig } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { type AgentCredentialOptions, ensureAgentKeyFile, ensureAgentTokenFile } from './agent-key.ts'
-import { addressRejectionNote } from './banner.ts'
+import { addressRejectionNote, openCommandLine } from './banner.ts'
 
 const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 /** Time that the agent gets to send its `stopped` announces before it is killed. */
@@ -222,7 +222,7 @@ function agentBanner(
     `${skepCommand()} ${quoteShellWords(['agent', subcommand, ...where])}`
   const webUiText = process.stdout.isTTY
     ? invitation
-    : `  Web UI       ${agentCommand('pair')}   (prints its address)`
+    : `  Web UI       ${openCommandLine(dataDir)}   (opens it, and prints its address)`
   return `
   The built-in BitTorrent client (agent) is running: control port ${control}, peer port ${listenPort}.
 

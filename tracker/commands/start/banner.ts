@@ -40,6 +40,7 @@ export function singleReplicaBanner(running: RunningReplica, id: number, config:
   Announce URLs (paste into a client or a .torrent):
 ${publicUrlLines(config, [{ udpPort: ports.udp, httpPort: ports.http }]) ?? urls.join('\n')}
 
+  Browser      ${openCommandLine(config.dataDir)}   (opens the web UI)
   Statistics   ${statistics}
   Control API  ${config.controlHost} port ${ports.control}: ${ctl}
   Data         ${config.dataDir}${networkKey.wasGenerated ? `  (new network key: ${networkKey.path})` : ''}
@@ -199,7 +200,8 @@ ${publicUrlLines(config, listedRows) ?? urls.join('\n')}
   Every replica ${shardCount === 1 ? 'knows all peers' : 'serves all torrents'}, and a client that gets no response tries the next tier${extraListenAddressesNote(names, rows[0]!.allowPrivate)}.
 
   Members      ${ctlCommandLine('members', rows[0]!.controlPort, config, keyFile)}   (shows the leader; any control port works)
-${shardsLine}  Network key  ${keyFile}
+${shardsLine}  Browser      ${openCommandLine(config.dataDir)}   (opens the web UI)
+  Network key  ${keyFile}
 ${multicastSidecarLines(rows, config, keyFile)}
   Press Ctrl-C to stop all replicas. The data is kept. To try a failover, kill -9 one of the processes.
 
@@ -211,6 +213,10 @@ function extraListenAddressesNote(names: readonly string[], allowPrivate: Settin
   const accepted = names.slice(1).filter((name) => addressRejectionNote(name, allowPrivate) === '')
   return accepted.length === 0 ? '' : `; the replicas also listen on ${accepted.join(', ')}`
 }
+
+/** Returns the `skep open` command line for the Skep with this data directory. */
+export const openCommandLine = (dataDir: string): string =>
+  `${skepCommand()} ${quoteShellWords(['open', ...(dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', dataDir])])}`
 
 /** Returns the `skep ctl` command line for the replica at this control port. */
 function ctlCommandLine(

@@ -42,7 +42,12 @@ async function createMachine(t: TestContext) {
   const inside = (program: string, args: readonly string[], options: SpawnOptions) =>
     spawn('nsenter', [...enter, program, ...args], options)
   const skep = (command: string, variables = {}) =>
-    spawnSkep(t, command.split(' '), { env: bareEnvironment({ SKEP_AGENT: 'on', ...variables }) }, inside)
+    spawnSkep(
+      t,
+      command.split(' '),
+      { env: bareEnvironment({ SKEP_AGENT: 'on', XDG_STATE_HOME: cwd, ...variables }) },
+      inside,
+    )
   return {
     skep,
     async run(command: string, exitCode = 0): Promise<string> {
