@@ -15,6 +15,8 @@ const TIMEOUT_MS = 120_000
 const POLL_INTERVAL_MS = 200
 
 const [program, ...programArgs] = process.argv.slice(2) as [string, ...string[]]
+// The commands find this Skep through a registry of its own.
+process.env.XDG_STATE_HOME = `${process.cwd()}/state`
 /** The agent must send nothing to the router or the Internet. */
 const env = { ...process.env, SKEP_AGENT_PORT_MAPPING: 'off', SKEP_AGENT_DHT: 'off' }
 
@@ -51,7 +53,7 @@ try {
   await loadPage(AGENT)
   assert.match(await fetchText(`${TRACKER}/metrics`), /^skep_/m)
   assert.match(skep('ctl', 'status'), /leader/)
-  skep('agent', 'list', '--data-dir', `${process.env.SKEP_DATA_DIR ?? 'skep-data'}/agent`)
+  skep('agent', 'list')
 } finally {
   // Signal the process group, as Ctrl-C does.
   if (isWindows) server.kill()
