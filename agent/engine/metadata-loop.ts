@@ -47,7 +47,7 @@ export class MetadataDownload extends Swarm<MetadataInputEvent> implements PeerO
   private readonly effects: MetadataEffects
   private readonly abortOnEnd = new AbortController()
   /** Aborts when the metadata download ends. */
-  readonly signal = this.abortOnEnd.signal
+  readonly signal: AbortSignal = this.abortOnEnd.signal
 
   constructor(options: MetadataDownloadOptions, resources: SharedTorrentResources) {
     const { infoHashV1, infoHashV2 } = options
