@@ -46,7 +46,7 @@ export class AgentClient {
   /** Called for each message that is not a reply or progress report, such as states, patches and details. */
   onMessage: (message: MessageFromAgent) => void = () => {}
   /** Called once when the agent or the network closes the connection. */
-  onDisconnect: (error: ExitError) => void = () => {}
+  onDisconnect: (error: Error) => void = () => {}
 
   private constructor(address: string, secure: boolean, socket: WebSocket) {
     this.agentHostPort = address

@@ -1,7 +1,6 @@
 // Subscribes to an agent's state and displays it as a live terminal view or as plain lines. Patches are
 // merged, so only the latest state is kept.
 
-import type { ExitError } from '@skep/runtime/command.ts'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { LiveScreen } from '@skep/runtime/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/runtime/terminal/screen.ts'
@@ -63,7 +62,7 @@ export async function watchAgentState(
   onUpdate: (listed: ListResult) => boolean,
 ): Promise<void> {
   const watched = new AgentStateMirror()
-  await new Promise<void>((resolve, reject: (error: ExitError) => void) => {
+  await new Promise<void>((resolve, reject) => {
     signal.addEventListener('abort', () => resolve(), { once: true })
     if (signal.aborted) resolve()
     client.onDisconnect = reject

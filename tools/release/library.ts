@@ -43,7 +43,9 @@ function declarations(): { files: Entry[]; packages: string[] } {
   // Paths of modules relative to the root, without their extension. The loop also visits those that it adds.
   const modules = new Set(['index'])
   for (const module of modules) {
-    const path = [output.path, ROOT].map((root) => join(root, `${module}.d.ts`)).find(existsSync)!
+    // The generated protobuf code has its declarations in the tree.
+    const path = [output.path, ROOT].map((root) => join(root, `${module}.d.ts`)).find(existsSync)
+    if (path === undefined) throw new Error(`cannot package the library: ${module} has no declarations`)
     const text = readFileSync(path, 'utf8').replace(SPECIFIER_PATTERN, (literal, _, specifier: string) => {
       const target = ownModuleOf(specifier, module)
       if (target === null) {
@@ -65,6 +67,10 @@ function compileDeclarations(outDir: string): void {
   const compilerOptions = {
     ...{ noEmit: false, incremental: false, tsBuildInfoFile: null, noCheck: true, outDir, rootDir: ROOT },
     ...{ declaration: true, emitDeclarationOnly: true, stripInternal: true },
+    // The compiler emits nothing for a module that it finds through node_modules.
+    paths: Object.fromEntries(
+      ['wire', 'runtime', 'raft'].map((name) => [`@skep/${name}/*`, [join(ROOT, 'lib', name, '*')]]),
+    ),
     typeRoots: [join(ROOT, 'node_modules/@types')],
   }
   const files = [join(ROOT, 'index.ts')]
