@@ -18,7 +18,7 @@ async function node(args: readonly string[], env = process.env): Promise<string>
 }
 
 mkdirSync('files')
-writeFileSync('files/a.txt', TEXT)
+for (const name of ['a.txt', 'b.txt']) writeFileSync(`files/${name}`, TEXT)
 assert.ok((await node(['share.ts', 'files/a.txt'])) === TEXT, 'share.ts prints the file')
 
 const link = await spawnProgram([process.execPath, SKEP, 'share', 'files']).nextLine()
