@@ -32,6 +32,8 @@ const SCRIPT = `
   process.stdout.write('closed')`
 
 test('the library changes no globals, handles no signals, prints nothing, and lets the process end', async () => {
-  const { code, out, err } = await runProgram([process.execPath, '--eval', SCRIPT], { cwd: ROOT })
+  const { code, out, err } = await runProgram([process.execPath, '--input-type=module', '--eval', SCRIPT], {
+    cwd: ROOT,
+  })
   assert.deepEqual({ code, out, err }, { code: 0, out: 'closed', err: '' })
 })

@@ -13,6 +13,7 @@ import {
   UNAVAILABLE,
   USAGE,
 } from '@skep/runtime/exit-codes.ts'
+import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { residentMemoryRanges } from '../swarm/snapshot/snapshot.ts'
 import type { StoreBuffers } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
@@ -229,6 +230,7 @@ async function* pullBackupChunks(remote: Remote, id: string): AsyncGenerator<Uin
 
 const startThread = (options: ReplicaOptions): Worker =>
   new Worker(new URL('./thread.ts', import.meta.url), {
+    ...WORKER_FLAGS,
     name: 'replica',
     workerData: options,
     transferList: [options.webSocketRelayPort, options.shardFrontEnds?.channelPort].filter(

@@ -2,6 +2,7 @@
 
 import { Worker } from 'node:worker_threads'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
+import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { ListenError } from '../../frontend/http/listen-error.ts'
 
 export type LivenessAndReadiness = { readonly live: ProbeResult; readonly ready: ProbeResult }
@@ -48,6 +49,7 @@ export async function startHealthServer(
   renderStats: (path: StatsPath) => Promise<string | null> = async () => null,
 ): Promise<HealthServer> {
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {
+    ...WORKER_FLAGS,
     workerData: options,
     name: 'health',
     resourceLimits: WORKER_HEAP_LIMITS,

@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { FairSlots, type SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
+import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import {
   type CallResponse,
   connectErrorResponse,
@@ -153,7 +154,7 @@ class ListingThread implements ListingThreadHandle {
       name: 'listing',
       resourceLimits: WORKER_HEAP_LIMITS,
     }
-    const worker = new Worker(new URL('./thread.ts', import.meta.url), options)
+    const worker = new Worker(new URL('./thread.ts', import.meta.url), { ...WORKER_FLAGS, ...options })
     worker.on('message', (event: ListingEvent) => this.eventCallbacksByCallId.get(event.callId)?.(event))
     const exited = new Promise<void>((resolve) => {
       worker.on('error', this.onThreadError)

@@ -5,6 +5,7 @@ import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { writeSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
+import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { PacketLossWarning } from '../../announce/ratelimit/loss-warning.ts'
 import { createTopTalkersBuffer, readTopTalkers } from '../../announce/ratelimit/top-talkers.ts'
 import type { ForwardQueueBuffers } from '../../shard/forward/queue.ts'
@@ -182,6 +183,7 @@ type RunningWorker = {
 
 function startWorker(config: UdpWorkerConfig): RunningWorker {
   const worker = new Worker(new URL('./worker.ts', import.meta.url), {
+    ...WORKER_FLAGS,
     workerData: config,
     name: config.threadName,
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },

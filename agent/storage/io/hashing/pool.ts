@@ -4,6 +4,7 @@
 
 import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
+import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import type { ConcatenatedPieceHashes, HashJob } from './job.ts'
 
 const MAX_THREADS = 16
@@ -66,7 +67,7 @@ export class HashPool {
 
   private spawnThread(): HashThread | undefined {
     if (this.threads.size >= this.maxThreads) return undefined
-    const worker = new Worker(new URL('./thread.ts', import.meta.url))
+    const worker = new Worker(new URL('./thread.ts', import.meta.url), WORKER_FLAGS)
     const thread: HashThread = { worker, onResult: null, idleExitTimer: null }
     this.threads.add(thread)
     worker.unref()
