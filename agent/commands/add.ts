@@ -72,7 +72,7 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly AgentSubcommand[] = [
       ['--name <name>', 'Torrent name. Default: the name of the file or directory.'],
       ['--tracker <url...>', "Tracker to use instead of the agent's trackers."],
       ['--private', 'Create a private torrent: no DHT, PEX or LSD (BEP 27).'],
-      ['--version <version>', 'v1 (default), v2 or hybrid. Transmission 3, aria2 and rtorrent need v1.'],
+      ['--format <format>', 'v1 (default), v2 or hybrid. Transmission 3, aria2 and rtorrent need v1.'],
       ['--comment <text>', 'Comment to store in the .torrent file.'],
       ['--piece-length <size>', 'Piece size, such as 1MiB. Default: automatic.'],
       ['--sha256 <digest>', 'Expected SHA-256 digest of the URL.'],
@@ -231,7 +231,7 @@ async function sendAddRequest(
 
 async function runPublishCommand(context: CommandContext, path = ''): Promise<void> {
   const { client, json, printToStderr, options, printResult } = context
-  const { name, tracker, version, comment, pieceLength, sha256, authorizationFile } = options
+  const { name, tracker, format, comment, pieceLength, sha256, authorizationFile } = options
   const isUrl = /^https?:\/\//i.test(path)
   const authorization =
     authorizationFile === undefined
@@ -251,7 +251,7 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<vo
       private: options.private === true,
       name,
       trackers: tracker,
-      version: parseChoice('--version', version, ['v1', 'v2', 'hybrid']),
+      version: parseChoice('--format', format, ['v1', 'v2', 'hybrid']),
       comment,
       pieceLengthBytes: parseArgument('--piece-length', pieceLength, {
         expected: 'a size such as 1MiB',

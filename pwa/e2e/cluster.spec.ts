@@ -194,7 +194,7 @@ test('after a plain skep start, manages passkeys, labels a hybrid torrent and fr
 }) => {
   const { agent } = await startCluster(testbed, {}, 1)
   writeFileSync(join(agent.downloads, 'both.txt'), 'Dear bees')
-  await agent.run('publish', '--version', 'hybrid', join(agent.downloads, 'both.txt'))
+  await agent.run('publish', '--format', 'hybrid', join(agent.downloads, 'both.txt'))
   const page = await testbed.openPage(agent.url, PHONE)
   await openSettings(page, 'Network')
   await expect(page.getByText('set SKEP_AGENT_PORT_MAPPING to on')).toBeVisible()
