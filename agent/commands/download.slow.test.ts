@@ -4,7 +4,16 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -68,6 +77,19 @@ for (const [signal, exitCode] of [
     assert.deepEqual([code, out], [0, `${join(cwd, signal, 'photos')}\n`])
     assertOnlyData(signal)
   })
+
+test('resumes in place after another selection and after the directory was renamed', async () => {
+  const first = skep('download', link, '-o', 'before', '--max-down', '200KB')
+  await first.waitFor('progress', () => /downloading (?!0\.0)/.exec(first.text()) ?? undefined)
+  first.child.kill('SIGINT')
+  await first.ended
+  assert.equal((await skep('download', link, '-o', 'before', '--select', 'b.jpg').ended).code, 0)
+  renameSync(join(cwd, 'before'), join(cwd, 'after'))
+  const { code, err } = await skep('download', link, '-o', 'after').ended
+  assert.equal(code, 0, err)
+  assertOnlyData('after')
+  assert.equal(statSync(join(cwd, 'after')).mode, statSync(join(cwd, 'photos')).mode)
+})
 
 test('--seed serves the download until it is stopped', async () => {
   const port = String(await freePort())

@@ -2,7 +2,7 @@
 // hidden directory beside the files.
 
 import { existsSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
+import { access, constants, rm } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { type Command, ExitError, newCommand, UsageError } from '@skep/runtime/command.ts'
 import { UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
@@ -15,6 +15,8 @@ import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { Agent, type AgentOptions } from '../library/agent.ts'
 import { loadSource } from '../library/source.ts'
 import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
+import { DataDirInUseError } from '../startup/agent.ts'
+import { makeFolder } from '../storage/fs/state-files.ts'
 import {
   addNetworkFlags,
   agentOptionsOf,
@@ -58,7 +60,12 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
   const { source, infoHash } = await identify(command.args[0]!, options, interrupted)
   const dataDir = join(dir, `.skep-${infoHash}`)
   const isResuming = existsSync(dataDir)
-  const agent = await Agent.start(list ? options : { ...options, dataDir })
+  const removeState = () => rm(dataDir, { recursive: true, force: true })
+  if (!list) await makeFolder(dir).then(() => access(dir, constants.W_OK))
+  const agent = await Agent.start(list ? options : { ...options, dataDir }).catch(async (error) => {
+    if (!isResuming && !(error instanceof DataDirInUseError)) await removeState()
+    throw error
+  })
   let [torrent, isComplete] = [null as Torrent | null, false]
   try {
     torrent = await agent.add(
@@ -81,9 +88,13 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     const unmatched = patterns?.find((pattern: string) => !files.some(filterOf([pattern])))
     if (unmatched !== undefined) throw new UsageError(`--select ${unmatched}: no file matches; see --list`)
     const { name, path, sizeBytes } = await torrent.done({ signal })
-    isComplete = true
+    // An earlier run may have begun files that are not selected now. Only the state can finish them in place.
+    const isPartial = (file: TorrentFile) =>
+      file.progress < 1 && existsSync(join(dir, file.savedAs ?? join(name, file.path)))
+    const all = await torrent.files()
+    isComplete = !(isResuming && all.some(isPartial))
     torrent.removeAllListeners('progress')
-    const selected = (await torrent.files()).filter(({ priority }) => priority !== 'skip')
+    const selected = all.filter(({ priority }) => priority !== 'skip')
     line.print(
       ...selected.flatMap(formatOtherName).slice(0, MAX_DETAIL_LINES),
       `Downloaded and verified ${formatCount(selected.length, 'file')} (${formatSize(sizeBytes)})`,
@@ -100,8 +111,8 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     // Removing the torrent also deletes the parts of skipped files that it has stored.
     if (!keepsState) await torrent?.remove()
     await agent.close()
-    if (!keepsState && !list) await rm(dataDir, { recursive: true, force: true })
-    else if (!list) line.print('Run the same command again to resume.')
+    if (!keepsState && !list) await removeState()
+    else if (!list) line.print('Some files are incomplete. To resume, download them to the same directory.')
   }
 }
 

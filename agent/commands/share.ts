@@ -37,10 +37,7 @@ export async function shareCommand(args: string[]): Promise<number> {
     const { torrent, ...share } = await agent.share(command.args[0]!, { onProgress, signal })
     const { infoHash, name, sizeBytes } = torrent.status
     const { stdout } = process
-    line.print(
-      `Sharing ${sanitizeForTerminal(name)} (${formatSize(sizeBytes)})`,
-      ...formatPublishReport(share),
-    )
+    line.print()
     if (json) stdout.write(`${JSON.stringify({ infoHash, name, sizeBytes, ...share })}\n`)
     else if (!stdout.isTTY) stdout.write(`${share.magnet}\n`)
     else {
@@ -49,6 +46,11 @@ export async function shareCommand(args: string[]): Promise<number> {
         `\n${qrCode.join('\n')}\n\nOn the other machine:\n  skep download '${share.magnet.replaceAll("'", '%27')}'\n\n`,
       )
     }
+    // These lines come last, so that the QR code does not push them off a small terminal.
+    line.print(
+      `Sharing ${sanitizeForTerminal(name)} (${formatSize(sizeBytes)})`,
+      ...formatPublishReport(share),
+    )
     await seedUntilStopped(torrent, line, signal)
   })
 }

@@ -11,7 +11,7 @@ import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { decodeAnnounceReply, percentEncode } from '@skep/wire/tracker/http-tracker.ts'
 import { requireMagnet } from '../session/sources.ts'
-import { makeTempDir } from '../test/running-agent.case.ts'
+import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
 import { Agent, type AgentOptions } from './agent.ts'
 
 const LOCAL = { listenHost: '127.0.0.1', dht: 'off', lsd: false, portMapping: false } as const
@@ -79,6 +79,17 @@ test('streams a file or a range of it while it downloads', async (t) => {
   ])
   assert.ok(range.equals(FILES['sub/b: c.bin'].subarray(500_000, 600_001)) && whole.equals(FILES['a.bin']))
   await assert.rejects(buffer(torrent.stream('missing')), /album has no file missing/)
+  await assert.rejects(buffer(torrent.stream('a.bin', { start: -1 })), RangeError)
+})
+
+test('a v2 magnet link waits for the piece hashes if its files exist', async (t) => {
+  const { base, album, dir } = await makeFiles(t)
+  const seeder = await startTestAgent(base, { shareDirs: [album] })
+  const { magnet } = await seeder.client.request({ command: 'publish', path: album, version: 'v2' })
+  cpSync(album, join(dir, 'album'), { recursive: true })
+  await using agent = await startAgent({ maxDown: 2048 })
+  const { path } = await (await agent.add(`${magnet}&x.pe=${seeder.peer}`, { dir })).done()
+  assert.equal(path, join(dir, 'album'))
 })
 
 test('a signal or close ends every call that waits', async (t) => {
@@ -104,7 +115,7 @@ test('a saved torrent continues only when it is added again, and only in the giv
   {
     await using receiver = await startAgent({ dataDir })
     await (await receiver.add(magnet, { dir, select: ({ file }) => file === 0 })).done()
-    await assert.rejects(receiver.add(magnet, { dir: join(base, 'copy') }), /runs in another directory/)
+    await assert.rejects(receiver.add(magnet, { dir: join(base, 'copy') }), /already running/)
     await assert.rejects(startAgent({ dataDir }), /in use by another agent/)
   }
   cpSync(dir, join(base, 'copy'), { recursive: true })
@@ -118,6 +129,7 @@ test('a saved torrent continues only when it is added again, and only in the giv
 test('rejects invalid options, sources and paths', async (t) => {
   const { album } = await makeFiles(t)
   await assert.rejects(startAgent({ listenPort: 70_000 }), /listen-port is 70000/)
+  await assert.rejects(startAgent({ dth: 'off' } as AgentOptions), /unknown option dth/)
   await using agent = await startAgent()
   await assert.rejects(agent.add('magnet:?xt=1'), { code: 'malformed' })
   await assert.rejects(agent.add(album), /is not a .torrent file/)

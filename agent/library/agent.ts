@@ -1,5 +1,6 @@
 // The agent as a library: a session in the caller's process, without a control port, logs or signal handlers.
 
+import { existsSync } from 'node:fs'
 import { access, constants, mkdtemp, realpath, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -102,21 +103,22 @@ export class Agent implements AsyncDisposable {
 
   /**
    * Starts to download a torrent, and seeds it afterwards. `source` is a magnet link, an info-hash, or the
-   * URL, path or bytes of a .torrent file. Data that is already in `dir` is checked and used.
+   * URL, path or bytes of a .torrent file. Data that is already in `dir` is checked and used. Rejects if the
+   * torrent is already running.
    */
   async add(source: string | Uint8Array, { dir = '.', select, signal }: AddOptions = {}): Promise<Torrent> {
     const session = this.#session
     const found = await loadSource(source, this.#context.config, this.#withClosing(signal))
     await makeFolder(dir)
     const folder = await realpath(dir)
-    // Saved state for another directory does not describe the files in this one.
-    const elsewhere = session.findByInfoHashes(found).filter(({ record }) => record.folder !== folder)
-    if (elsewhere.some(({ record }) => !record.paused))
-      throw new CommandError(
-        'impossible',
-        `cannot add ${found.name}: it runs in another directory; remove it first`,
-      )
-    await session.remove(elsewhere, false)
+    for (const saved of session.findByInfoHashes(found)) {
+      if (!saved.record.paused)
+        throw new CommandError('impossible', `cannot add ${saved.record.name}: it is already running`)
+      if (saved.record.folder === folder) continue
+      // The saved state follows a renamed directory. It does not describe a copy of one.
+      if (existsSync(saved.record.folder)) await session.remove([saved], false)
+      else await saved.move(folder)
+    }
     const urls = found.tiers.flat()
     // The address policy blocks loopback. A plain announce does no harm there, unless a remote tracker of the
     // same torrent redirects to another path on that port.

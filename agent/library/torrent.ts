@@ -9,6 +9,7 @@ import { filePrioritiesFromMagnet, peersInMagnetLink } from '../session/sources.
 import { CommandError } from '../session/state/command-error.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
+import { WAITING_FOR_PIECE_HASHES } from '../storage/store.ts'
 
 const PROGRESS_INTERVAL_MS = 250
 /** Interval at which a waiting call checks the torrent's state. */
@@ -128,7 +129,11 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
   async *#read(path: string, { start = 0, end = Infinity }, signal: AbortSignal): AsyncIterable<Uint8Array> {
     const file = (await this.files({ signal })).find((one) => one.path === path)
     if (file === undefined) throw new CommandError('unknown', `${this.status.name} has no file ${path}`)
+    if (file.priority === 'skip')
+      throw new CommandError('impossible', `cannot stream ${path}: it is not selected`)
     const to = Math.min(end + 1, file.sizeBytes)
+    if (!(start >= 0 && Number.isInteger(start) && Number.isInteger(to)))
+      throw new RangeError(`cannot stream bytes ${start} to ${end}: expected whole numbers from 0`)
     // The engine ends a read when it restarts the torrent, for example to check a changed file.
     for (let at = start; at < to; ) {
       await this.#until(({ state }) => state !== 'checking', signal)
@@ -144,6 +149,9 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
       this.#ended.throwIfAborted()
       signal?.throwIfAborted()
       const { status } = this
+      if (this.#session.torrents.get(status.infoHash) !== this.#handle)
+        throw new CommandError('unknown', `${status.name} was removed`)
+      if (status.problem === WAITING_FOR_PIECE_HASHES) continue
       if (status.problem !== null) throw errorOfProblem(status.problem)
       if (isMet(status)) return
     }
@@ -151,9 +159,10 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
 }
 
 /**
- * The session reports problems as text. A full disk gets the system's error code, so callers can test for it.
+ * The session reports problems as text. File errors get the system's code back, so callers can test for it.
  */
-const errorOfProblem = (problem: string): Error =>
-  /^the disk is full|\bENOSPC\b|\bEDQUOT\b/.test(problem)
-    ? Object.assign(new Error('the disk is full'), { code: 'ENOSPC' })
-    : new CommandError('impossible', problem)
+function errorOfProblem(problem: string): Error {
+  const code = problem.startsWith('the disk is full') ? 'ENOSPC' : /\bE[A-Z]{3,}(?=: )/.exec(problem)?.[0]
+  if (code === undefined) return new CommandError('impossible', problem)
+  return Object.assign(new Error(problem), { code, path: /'(.*)'$/.exec(problem)?.[1] })
+}

@@ -23,6 +23,10 @@ import {
 } from './ownership/place.ts'
 import { type StoreEvents, TorrentStore } from './storage.ts'
 
+/** The problem of a v2 torrent from a magnet link. It ends by itself. */
+export const WAITING_FOR_PIECE_HASHES =
+  'waiting for peers to send the piece hashes that are needed to check the existing files'
+
 export type { StoreEvents, TorrentStore } from './storage.ts'
 
 export type TorrentFilesOptions = {
@@ -101,7 +105,7 @@ async function openStoreAwaitingV2Hashes(
     unverifiedFiles: new Set<number>(),
     verifier,
   }
-  events.onDiskError('waiting for peers to send the piece hashes that are needed to check the existing files')
+  events.onDiskError(WAITING_FOR_PIECE_HASHES)
   return new TorrentStore(new TorrentFileSet(layout, disk, guard), found, disk, events, null)
 }
 

@@ -1,6 +1,7 @@
 // Creates a torrent from a file or directory. It lists the files, hashes them on all cores, and returns the
 // paths to seed from. Creation fails if a file changes during hashing or if there would be too many pieces.
 
+import { access, constants } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { NODE_BYTES } from '../../../lib/wire/bittorrent/merkle.ts'
 import { type Metainfo, readMetainfo } from '../../../lib/wire/bittorrent/metainfo.ts'
@@ -180,10 +181,12 @@ async function hashAllPieces(
       const fraction = Math.floor((++done / piecesCount) * 100) / 100
       if (fraction > reported) onProgress?.((reported = fraction))
     },
-  })
-  await fileHandles.close()
+  }).finally(() => fileHandles.close())
   signal.throwIfAborted()
-  if (unread >= 0)
-    throw fileChangedError(join(dirname(path), names.get(layout.filesOverlappingPiece(unread)[0]!)!))
+  if (unread >= 0) {
+    const paths = layout.filesOverlappingPiece(unread).map((file) => join(dirname(path), names.get(file)!))
+    for (const one of paths) await access(one, constants.R_OK)
+    throw fileChangedError(paths[0]!)
+  }
   return { sha1, merkleRoots }
 }

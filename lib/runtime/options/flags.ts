@@ -102,6 +102,8 @@ export function resolveConfig<C>(
 
 /** Returns the configuration for the options of a library call, which are validated like flags. */
 export function resolveOptions<C>(table: OptionTable<C>, options: Partial<C>): ResolvedConfig<C> {
+  const unknown = Object.keys(options).find((key) => !Object.hasOwn(table.options, key))
+  if (unknown !== undefined) throw new UsageError(`unknown option ${unknown}`)
   const given = optionKeys(table).filter((key) => options[key] != null)
   const flags = new Map(given.map((key) => [key, options[key]]))
   const withOverrides = (overrides: ConfigFileText | null): MergedConfig<C> =>

@@ -53,7 +53,7 @@ async function testShare(suite: Suite): Promise<void> {
 
   const share = skep(sender!, 'share', 'photos')
   const link = await share.nextLine()
-  print(share.text())
+  print(link)
   await downloadWithEachClient('alone', link)
   await suite.scenario(
     'a full disk ends the download with 75, and it resumes when there is space',
