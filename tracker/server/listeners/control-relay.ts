@@ -3,7 +3,7 @@
 // plaintext calls from other machines, tokens derived from the network key, and cross-origin requests. With
 // several shards, calls about the configuration go to the leader of shard 0 instead.
 
-import { Agent, type IncomingMessage, request as requestPlain } from 'node:http'
+import { Agent, type IncomingMessage, type OutgoingHttpHeaders, request as requestPlain } from 'node:http'
 import { request as requestSecure } from 'node:https'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import type { WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
@@ -54,7 +54,7 @@ export type ControlRelayOptions = {
 
 export class ControlRelay {
   private readonly options: ControlRelayOptions
-  private readonly plainHttpAgent = new Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS })
+  private readonly plainHttpAgent = poolByToken(new Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS }))
   private readonly pinnedHttpsAgent: Agent | null
   private readonly callSlots = new FairSlots<AbortController>(MAX_CONCURRENT_CALLS, (call) => call.abort())
 
@@ -64,7 +64,12 @@ export class ControlRelay {
     this.pinnedHttpsAgent =
       pinnedCertificate === null
         ? null
-        : createPinnedAgent(() => [pinnedCertificate.pem.cert], { keepAlive: true, timeout: IDLE_TIMEOUT_MS })
+        : poolByToken(
+            createPinnedAgent(() => [pinnedCertificate.pem.cert], {
+              keepAlive: true,
+              timeout: IDLE_TIMEOUT_MS,
+            }),
+          )
   }
 
   /** Forwards one call. Failures become error responses, so it never rejects. */
@@ -168,6 +173,16 @@ export class ControlRelay {
     upstream.end(body)
     return promise
   }
+}
+
+/**
+ * The control API closes every connection that has carried a revoked token, so callers must not share one.
+ */
+function poolByToken(agent: Agent): Agent {
+  const getName = agent.getName.bind(agent)
+  agent.getName = (options) =>
+    `${getName(options)} ${(options?.headers as OutgoingHttpHeaders)?.authorization}`
+  return agent
 }
 
 const permissionDenied = (message: string): CallResponse =>
