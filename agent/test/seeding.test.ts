@@ -88,14 +88,13 @@ test('keeps labels across a restart, and limits the upload rate of a torrent tha
   ])
 })
 
-test('converts the --slow-after rule of 0.5.0 to a seeding goal, unless a goal is set', async (t) => {
+test('warns about the --slow-after rule of 0.5.0, and never turns its ratio into a seeding goal', async (t) => {
   const slowSeeding = { ratio: 2, up: 5000 }
   const unset = { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'remove-data', up: 1024 }
-  const converted = { ...unset, ...slowSeeding, action: 'slow' }
   const set = { ...unset, idleSeconds: 60 }
   for (const [seedingGoal, expected] of [
-    [undefined, converted],
-    [unset, converted],
+    [undefined, { ...unset, action: 'stop', up: 50 * 1024 }],
+    [unset, unset],
     [set, set],
   ]) {
     const dataDir = await makeTempDir(t)
@@ -115,7 +114,7 @@ test('converts the --slow-after rule of 0.5.0 to a seeding goal, unless a goal i
     const load = () => SettingsStore.load(options, allowedPaths, log as unknown as Logger)
     await (await load()).update({})
     assert.deepEqual((await load()).settings.seedingGoal, expected)
-    assert.equal(log.warn.mock.callCount(), expected === set ? 1 : 0)
+    assert.equal(log.warn.mock.callCount(), 1)
   }
 })
 

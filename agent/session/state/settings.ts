@@ -30,7 +30,7 @@ export type SettingsUpdate = { readonly [K in keyof Settings]?: Settings[K] | un
 const SettingsFile = v.object({
   format: v.optional(v.literal(1)),
   ...v.partial(v.object(settingsFields)).entries,
-  /** A rule of version 0.5.0, which is now the seeding goal's action `slow`. */
+  /** A rule of version 0.5.0, which the seeding goal's action `slow` replaces. */
   slowSeeding: v.nullish(v.object({ ratio: v.number(), up: v.number() })),
   categories: v.optional(v.array(v.object({ name: categoryNameSchema, folder: v.nullable(v.string()) })), []),
   /** The values of the startup options when the file was written. */
@@ -84,12 +84,10 @@ export class SettingsStore {
       overrides.downloadDir &&= allowedPaths.asGiven(overrides.downloadDir, [])
       overrides.incompleteDir &&= allowedPaths.asGiven(overrides.incompleteDir, [])
     }
-    if (slowSeeding) {
-      const goal = overrides.seedingGoal ?? store.defaults.seedingGoal
-      if ((goal.ratio ?? goal.seedingSeconds ?? goal.idleSeconds) === null)
-        overrides.seedingGoal = { ...goal, ...slowSeeding, action: 'slow' }
-      else log.warn(slowSeeding, 'the seeding goal replaces the rule of --slow-after; see skep agent goal')
-    }
+    // As a global goal, its ratio would also trigger the action of a torrent's own goal, which can delete
+    // files.
+    if (slowSeeding)
+      log.warn(slowSeeding, '--slow-after no longer applies; use skep agent goal --action slow')
     const saved = OPTION_SETTINGS.filter((name) => name in overrides)
     const outdated = saved.filter((name) => earlierOptions[name] !== store.defaults[name])
     for (const name of outdated) delete overrides[name]
