@@ -8,8 +8,9 @@ import {
   closeSync,
   constants,
   existsSync,
+  fchownSync,
+  fstatSync,
   fsyncSync,
-  lchownSync,
   lstatSync,
   mkdirSync,
   openSync,
@@ -85,20 +86,28 @@ export function prepareDataDir(path: string): { readonly restrictedPathCount: nu
  * when this process exits. The service could otherwise not open the files that root created.
  */
 export function returnFilesToOwnerAtExit(dataDir: string): void {
-  const { uid, gid } = statSync(dataDir)
-  if (process.getuid?.() !== 0 || uid === 0) return
-  const returnToOwner = (path: string): void => {
-    const found = lstatSync(path, { throwIfNoEntry: false })
-    // A link may lead to a file outside the directory.
-    if (found?.isDirectory()) for (const name of readdirSync(path)) returnToOwner(join(path, name))
-    else if (!found?.isFile() || found.nlink > 1) return
-    if (found.uid === 0) lchownSync(path, uid, gid)
+  if (process.platform !== 'linux' || process.getuid!() !== 0 || statSync(dataDir).uid === 0) return
+  const dataDirFd = openSync(dataDir, 'r')
+  const { uid, gid } = fstatSync(dataDirFd)
+  // That user can replace any entry with a link at any time. Each step therefore starts at the descriptor of
+  // its directory and follows no link, so that no file elsewhere changes its owner.
+  const returnEntriesOf = (dirFd: number): void => {
+    for (const name of readdirSync(`/proc/self/fd/${dirFd}`)) {
+      if (dirFd === dataDirFd && (!SKEP_DATA_FILE_NAME_PATTERN.test(name) || name === 'lost+found')) continue
+      let fd: number
+      try {
+        fd = openSync(`/proc/self/fd/${dirFd}/${name}`, constants.O_NOFOLLOW | constants.O_NONBLOCK)
+      } catch {
+        // The entry is a link, or is gone.
+        continue
+      }
+      const found = fstatSync(fd)
+      if (found.isDirectory()) returnEntriesOf(fd)
+      if (found.uid === 0 && (found.isDirectory() || found.nlink === 1)) fchownSync(fd, uid, gid)
+      closeSync(fd)
+    }
   }
-  process.once('exit', () => {
-    if (!existsSync(dataDir)) return
-    for (const name of readdirSync(dataDir))
-      if (SKEP_DATA_FILE_NAME_PATTERN.test(name) && name !== 'lost+found') returnToOwner(join(dataDir, name))
-  })
+  process.once('exit', () => fstatSync(dataDirFd).nlink > 0 && returnEntriesOf(dataDirFd))
 }
 
 /**
