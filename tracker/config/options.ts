@@ -250,9 +250,9 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     group: 'http',
     type: secondsOption(0, 86_400),
     default: 0,
-    defaultText: '0s (omitted)',
+    defaultText: '0s (none)',
     description:
-      'The "min interval" of HTTP responses, capped at --interval. 0 omits it. aria2 uses it as its announce interval, so 1m makes aria2 announce 30 times too often.',
+      'Minimum interval for lonely peers over UDP and HTTP, and the "min interval" of HTTP responses. The value of --interval-max turns short intervals off. aria2 uses "min interval" as its announce interval, so 1m makes aria2 announce 30 times too often.',
   },
   trustedProxies: {
     flag: 'trusted-proxies',

@@ -16,7 +16,7 @@ test('a peer that is alone and a leecher without a seeder get a short interval, 
     const peerId = hashFromNumber(port)
     const response = await client.announce({ infoHash: hashFromNumber(1), peerId, port, ...fields })
     assert.ok(response.kind === 'announce')
-    return response.intervalSeconds <= 100
+    return response.intervalSeconds <= 334
   }
   assert.equal(await isShort(1), true, 'the first leecher')
   assert.equal(await isShort(2), true, 'the second leecher')
@@ -27,7 +27,7 @@ test('a peer that is alone and a leecher without a seeder get a short interval, 
   assert.equal(await isShort(1, { event: NO_EVENT }), false, 'a leecher with a seeder')
 
   const isShortOverHttp = async (path: string): Promise<boolean> =>
-    Number(/10:incompletei\d+e8:intervali(\d+)e/.exec((await tracker.get(path)).text)![1]) <= 100
+    Number(/10:incompletei\d+e8:intervali(\d+)e/.exec((await tracker.get(path)).text)![1]) <= 334
   assert.equal(await isShortOverHttp(announcePath(7001)), true, 'the first seeder')
   assert.equal(await isShortOverHttp(announcePath(7001).replace('&event=started', '')), true, 'a refresh')
   assert.equal(await isShortOverHttp(announcePath(7002)), false, 'the second seeder')

@@ -26,6 +26,7 @@ const RECENT_LEADERSHIP_PERIODS_KEPT = 4
 const SHORT_INTERVAL_BUDGET_WORD_INDEX = 48
 const BUDGET_CLOCK_WORD_INDEX = 49
 const BUDGET_EXHAUSTED_SECONDS_WORD_INDEX = 50
+const MIN_INTERVAL_WORD_INDEX = 51
 
 export const allocateSharedStateBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024)
 
@@ -125,13 +126,18 @@ export class SharedReplicaState {
   }
 
   /**
-   * Starts a new second in which the front ends may give `grants` short intervals to lonely peers (main
-   * thread only).
+   * Starts a new second in which the front ends may give `grants` short intervals to lonely peers, each
+   * of at least `minIntervalSeconds` (main thread only).
    */
-  refillShortIntervalBudget(grants: number): void {
+  refillShortIntervalBudget(grants: number, minIntervalSeconds = 0): void {
+    this.int32View[MIN_INTERVAL_WORD_INDEX] = minIntervalSeconds
     const unused = Atomics.exchange(this.int32View, SHORT_INTERVAL_BUDGET_WORD_INDEX, grants)
     const elapsedSeconds = Atomics.add(this.int32View, BUDGET_CLOCK_WORD_INDEX, 1)
     if (unused <= 0 && elapsedSeconds > 0) Atomics.add(this.int32View, BUDGET_EXHAUSTED_SECONDS_WORD_INDEX, 1)
+  }
+
+  get minIntervalSeconds(): number {
+    return this.int32View[MIN_INTERVAL_WORD_INDEX]!
   }
 
   get hasShortIntervalBudget(): boolean {

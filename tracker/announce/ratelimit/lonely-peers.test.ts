@@ -8,17 +8,24 @@ import { LonelyPeerIntervals } from './lonely-peers.ts'
 
 const NORMAL_SECONDS = 1800
 
-function setUp(grantsPerSecond = 5000) {
+function setUp(grantsPerSecond = 5000, minIntervalSeconds = 0) {
   const state = new SharedReplicaState(allocateSharedStateBuffer())
   const intervals = new LonelyPeerIntervals(state, 1)
   const advance = (seconds: number): void => {
-    for (let i = 0; i < seconds; i++) state.refillShortIntervalBudget(grantsPerSecond)
+    for (let i = 0; i < seconds; i++) state.refillShortIntervalBudget(grantsPerSecond, minIntervalSeconds)
   }
-  const announce = ({ flags = 0, address = 1, torrent = 1, normalSeconds = NORMAL_SECONDS } = {}): number => {
+  const announce = ({
+    flags = 0,
+    address = 1,
+    torrent = 1,
+    client = '-TR3',
+    normalSeconds = NORMAL_SECONDS,
+  } = {}): number => {
     const record = new Int32Array(24)
     record[0] = change.KIND_PUT_PEER | flags
     record[change.CHANGE_ADDRESS_OFFSET] = address
     record[change.CHANGE_INFO_HASH_OFFSET] = torrent
+    record[change.CHANGE_PEER_DETAILS_OFFSET] = Buffer.from(client).readInt32LE()
     return intervals.intervalFor(record, 0, normalSeconds)
   }
   advance(1)
@@ -58,6 +65,20 @@ test('never lengthens the normal interval, and keeps it for announces with a pas
   const { announce } = setUp()
   assert.equal(announce({ normalSeconds: 10 }), 10)
   assert.equal(announce({ flags: change.HAS_PASSKEY_FLAG }), NORMAL_SECONDS)
+})
+
+test('gives less than 300 s, jitter included, only to clients that obey it', () => {
+  const { announce } = setUp()
+  for (const client of ['-SK0', '-WW0', '-WD0', 'A2-1', '-TR4'])
+    assert.equal(announce({ ...STARTED, client }), 15, client)
+  for (const client of ['-qB4', '-LT2', '-lt0', '-tr3', 'TR-3', '\0\0\0\0'])
+    assert.equal(announce({ ...STARTED, client }), 334, client)
+  assert.equal(announce({ client: '-qB4', normalSeconds: 60 }), 60)
+})
+
+test('gives no less than the minimum interval, jitter included', () => {
+  assert.equal(setUp(1, 90).announce(STARTED), 100)
+  assert.equal(setUp(1, NORMAL_SECONDS).announce(STARTED), NORMAL_SECONDS)
 })
 
 test('grants no more short intervals per second than the budget allows', () => {

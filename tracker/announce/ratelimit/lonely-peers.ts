@@ -8,8 +8,8 @@
 
 import * as change from '../../swarm/table/change.ts'
 
-const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, HAS_PASSKEY_FLAG, IPV6_FLAG, STARTED_EVENT_FLAG } =
-  change
+const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, CHANGE_PEER_DETAILS_OFFSET } = change
+const { HAS_PASSKEY_FLAG, IPV6_FLAG, STARTED_EVENT_FLAG, clientCodeOf } = change
 
 /** The share of a replica's target response rate that early announces of lonely peers may use. */
 export const SHORT_INTERVAL_LOAD_FRACTION = 0.05
@@ -19,6 +19,12 @@ const STEADY_INTERVAL_SECONDS = 100
 /** After a peer has waited this long, its interval doubles every hour. */
 const BACK_OFF_AFTER_SECONDS = 4 * 3600
 const MAX_DOUBLINGS = 10
+/** The clients that obey any interval: the Skep agent, WebTorrent, aria2 and Transmission. */
+const OBEYING_CLIENTS = change.clientCodes('-SK', '-WW', '-WD', 'A2-', '-TR')
+/** Other clients would ignore a shorter interval, and newTrackon does not list a tracker that gives one. */
+const OTHER_CLIENTS_MIN_SECONDS = 300
+/** Jitter shortens an interval to no less than this fraction. */
+const MIN_JITTER_FACTOR = 0.9
 /**
  * One IPv4 address or IPv6 /64 gets this many short intervals per second, enough for 1,000 lonely torrents.
  */
@@ -47,6 +53,7 @@ function mixHash(hash: number, word: number): number {
 export type ShortIntervalBudget = {
   readonly hasShortIntervalBudget: boolean
   readonly budgetClockSeconds: number
+  readonly minIntervalSeconds: number
   spendShortInterval(): void
 }
 
@@ -89,7 +96,13 @@ export class LonelyPeerIntervals {
     if ((word0 & STARTED_EVENT_FLAG) !== 0) waitingPeers[slot + 1] = nowSeconds
     else if (waitingPeers[slot] !== peerHash || waitingPeers[slot + 2]! < nowSeconds)
       waitingPeers[slot + 1] = nowSeconds - STEADY_INTERVAL_SECONDS
-    const seconds = Math.min(normalSeconds, intervalAfterWaiting(nowSeconds - waitingPeers[slot + 1]!))
+    const obeys = OBEYING_CLIENTS.includes(clientCodeOf(words[at + CHANGE_PEER_DETAILS_OFFSET]!))
+    const minSeconds = Math.max(budget.minIntervalSeconds, obeys ? 0 : OTHER_CLIENTS_MIN_SECONDS)
+    const wantedSeconds = intervalAfterWaiting(nowSeconds - waitingPeers[slot + 1]!)
+    const seconds = Math.min(
+      normalSeconds,
+      Math.max(wantedSeconds, Math.ceil(minSeconds / MIN_JITTER_FACTOR)),
+    )
     waitingPeers[slot] = peerHash
     // A peer that returns much later than this was not lonely in between, and got a normal interval.
     waitingPeers[slot + 2] = nowSeconds + seconds + (normalSeconds >> 1)

@@ -94,8 +94,11 @@ const notReadyReason = (lastServingAtMs: number): string =>
     ? 'starting: reading the Raft log'
     : 'no lease: announces are waiting for a leader'
 
-const refillShortIntervalBudget = ({ servingState }: StatsSources): void =>
-  servingState.refillShortIntervalBudget(Math.ceil(TARGET_RESPONSE_RATE * SHORT_INTERVAL_LOAD_FRACTION))
+const refillShortIntervalBudget = ({ servingState, config }: StatsSources): void =>
+  servingState.refillShortIntervalBudget(
+    Math.ceil(TARGET_RESPONSE_RATE * SHORT_INTERVAL_LOAD_FRACTION),
+    config.intervalMinSeconds,
+  )
 
 const readinessNotes = ({ accessFiles, store }: StatsSources): string =>
   [

@@ -8,7 +8,7 @@
 //   word 1-4    address: IPv4 in word 1, IPv6 in words 1-4
 //   word 5-9    info_hash
 //   word 10     tag: 32-bit hash of (peer_id, key), 0 if there is no key
-//   word 11-15  peer_id                           (only with HAS_PEER_DETAILS_FLAG)
+//   word 11-15  peer_id                           (only with HAS_PEER_DETAILS_FLAG; word 11 always)
 //   word 16     key                               (only with HAS_PEER_DETAILS_FLAG)
 //   word 17-18  downloaded, 64 bits, big-endian   (only with HAS_PEER_DETAILS_FLAG)
 //   word 19-20  left, 64 bits, big-endian         (only with HAS_PEER_DETAILS_FLAG)
@@ -75,6 +75,13 @@ export const hasAnnounceEvent = (word0: number): boolean =>
 /** True if the announce has port 0, so that nobody can connect to its client and no peer is stored. */
 export const hasPortZero = (word0: number): boolean =>
   word0 >>> 16 === 0 && (word0 & WEBSOCKET_PEER_FLAG) === 0
+
+/** Returns the first three bytes of a peer_id, which name its client (BEP 20), from its first word. */
+export const clientCodeOf = (peerIdWord: number): number => peerIdWord & 0xffffff
+
+/** Returns the values of `clientCodeOf` for peer_id prefixes such as `-TR`. */
+export const clientCodes = (...prefixes: string[]): number[] =>
+  prefixes.map((text) => text.charCodeAt(0) | (text.charCodeAt(1) << 8) | (text.charCodeAt(2) << 16))
 
 /**
  * Returns the size of a change record in the Raft log, in 32-bit words: word 0, address (1 or 4), info_hash

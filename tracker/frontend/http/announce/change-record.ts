@@ -37,8 +37,8 @@ export function writeChangeRecord(
   for (let i = 0; i < 5; i++) record[CHANGE_INFO_HASH_OFFSET + i] = infoHashWords[i]!
   record[CHANGE_IDENTITY_TAG_OFFSET] = hashPeerIdentity(id[0]!, id[1]!, id[2]!, id[3]!, id[4]!, key)
   record[CHANGE_PASSKEY_OFFSET] = passkeyNumber
-  if (!detailed) return
   for (let i = 0; i < 5; i++) record[CHANGE_PEER_DETAILS_OFFSET + i] = id[i]!
+  if (!detailed) return
   record[CHANGE_PEER_DETAILS_OFFSET + 5] = key
   for (let i = 0; i < 6; i++) record[CHANGE_PEER_DETAILS_OFFSET + 6 + i] = transferWords[i]!
 }

@@ -371,6 +371,7 @@ export class PacketHandler {
       words[w + 13]!,
       key,
     )
+    ring[at + 11] = words[w + 9]!
     if (this.storesPeerDetails) word0 |= this.passkeys.copyPeerDetails(ring, at, words, w)
     ring[at] = word0
 
