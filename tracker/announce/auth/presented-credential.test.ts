@@ -53,6 +53,12 @@ test('parses a passkey from the path or query in UDP URL data', () => {
     ],
     ...[`?t=${PASSKEY_TEXT}`, `/announce?tt=1&t=${PASSKEY_TEXT}`],
     ...[`/${PASSKEY_TEXT}/announce`, `/${PASSKEY_TEXT}/announce.php?x=1`, `/announce/${PASSKEY_TEXT}`],
+    ...[
+      `/${PASSKEY_TEXT}`,
+      `/${PASSKEY_TEXT}/`,
+      `/${PASSKEY_TEXT}?x=1`,
+      `/${'x'.repeat(20)}?t=${PASSKEY_TEXT}`,
+    ],
     ...[`/announce.php?passkey=${PASSKEY_TEXT}`, `/x/announce?passkey=${PASSKEY_TEXT}`],
   ]) {
     const credential = credentialFromUrlData(url)
@@ -70,7 +76,8 @@ test('parses a passkey from the path or query in UDP URL data', () => {
     '/announce?x=y',
     '/announce?',
     '/announce?key=5',
-    `/${PASSKEY_TEXT}`,
+    '/announces',
+    '/tracker.example.announce',
     '/t',
     '/announce/',
     '/short/announce',

@@ -24,6 +24,8 @@ const ANNOUNCE_PHP_SEGMENT = asciiBytes('announce.php')
 const SHORT_PASSKEY_PARAMETER = asciiBytes('t=')
 const PASSKEY_PARAMETER = asciiBytes('passkey=')
 const SIGNATURE_PARAMETER = asciiBytes('k=')
+/** A whole path is a passkey only from this length, because `/announce` and its misspellings are not. */
+const MIN_WHOLE_PATH_CHARS = 16
 const LETTER_T = 0x74
 const AMPERSAND = 0x26
 const QUESTION_MARK = 0x3f
@@ -97,8 +99,8 @@ export class PresentedCredential {
 
   /**
    * Parses BEP 41 URL data (path and query) in url[start..end). Accepts a passkey in the same places as the
-   * HTTP routes (../../frontend/http/routes.ts), and `?k=NUMBER.SIGNATURE`. A signature covers `length` bytes
-   * of `announce`, starting at `from`.
+   * HTTP routes (../../frontend/http/routes.ts), or as the whole path, and `?k=NUMBER.SIGNATURE`. A signature
+   * covers `length` bytes of `announce`, starting at `from`.
    */
   parseBep41UrlData(
     url: Uint8Array,
@@ -113,6 +115,7 @@ export class PresentedCredential {
     while (firstSegmentEnd < end && url[firstSegmentEnd] !== SLASH && url[firstSegmentEnd] !== QUESTION_MARK)
       firstSegmentEnd++
     let at = indexOfByte(url, QUESTION_MARK, firstSegmentEnd, end)
+    const pathEnd = at
     if (firstSegmentEnd < at && url[start] === SLASH)
       this.parsePasskeyInPath(url, start + 1, firstSegmentEnd, at)
     while (at < end && this.kind === NO_CREDENTIAL) {
@@ -127,6 +130,9 @@ export class PresentedCredential {
         this.coverWithSignature(announce, from, length)
       }
     }
+    const isOneSegment = url[start] === SLASH && pathEnd <= firstSegmentEnd + 1
+    if (this.kind === NO_CREDENTIAL && isOneSegment && firstSegmentEnd - start > MIN_WHOLE_PATH_CHARS)
+      this.parsePathSegment(url, start + 1, firstSegmentEnd)
   }
 
   private coverWithSignature(bytes: Uint8Array, from: number, length: number): void {
@@ -142,9 +148,13 @@ export class PresentedCredential {
       this.parsePasskey(url, slash + 1, indexOfByte(url, SLASH, slash + 1, end))
       return
     }
-    if (isAnnounceSegment(url, slash + 1, end)) this.parsePasskey(url, from, slash)
-    else if (isAnnounceSegment(url, from, slash)) this.parsePasskey(url, slash + 1, end)
-    // Without the `/t/` prefix, a segment that cannot be a passkey is only part of the path.
+    if (isAnnounceSegment(url, slash + 1, end)) this.parsePathSegment(url, from, slash)
+    else if (isAnnounceSegment(url, from, slash)) this.parsePathSegment(url, slash + 1, end)
+  }
+
+  /** Without the `/t/` prefix, a segment that cannot be a passkey is only part of the path. */
+  private parsePathSegment(url: Uint8Array, from: number, end: number): void {
+    this.parsePasskey(url, from, end)
     if (this.kind === MALFORMED_CREDENTIAL) this.kind = NO_CREDENTIAL
   }
 
