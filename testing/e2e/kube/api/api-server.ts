@@ -38,6 +38,8 @@ export type ApiServer = {
   ): Promise<{ code: number; response: Record<string, unknown> }>
   /** Runs kubectl and returns its exit code, stdout and stderr. Never rejects. */
   kubectl(args: readonly string[], input?: string): Promise<{ code: number; out: string; err: string }>
+  /** Applies the CRDs that the arguments of `kubectl apply` name, and waits until all CRDs are established. */
+  installCrds(...source: string[]): Promise<void>
   stop(): void
 }
 
@@ -104,13 +106,24 @@ export async function startApiServer(): Promise<ApiServer> {
   try {
     await until('the API server is ready', START_TIMEOUT_MS, async () => {
       for (const program of programs) if (!program.alive()) throw new Error(logTail(program.log, 20))
-      return (await kubectl(['get', '--raw', '/readyz'])).code === 0
+      // The server creates this namespace shortly after it has become ready.
+      const paths = ['/readyz', '/api/v1/namespaces/default']
+      return (await Promise.all(paths.map((path) => kubectl(['get', '--raw', path])))).every(
+        ({ code }) => code === 0,
+      )
     })
   } catch (error) {
     stop()
     throw error
   }
-  return { kubeconfig, tools, request: ask, kubectl, stop }
+  const installCrds: ApiServer['installCrds'] = async (...source) => {
+    const { code, err } = await kubectl(['apply', '--server-side', ...source])
+    if (code !== 0) throw new Error(`kubectl apply ${source.join(' ')} failed: ${err}`)
+    // `kubectl wait` fails at once for a CRD that has no conditions yet, so it is repeated.
+    const wait = ['wait', '--for=condition=Established', 'crd', '--all']
+    await until('the CRDs are established', START_TIMEOUT_MS, async () => (await kubectl(wait)).code === 0)
+  }
+  return { kubeconfig, tools, request: ask, kubectl, installCrds, stop }
 }
 
 async function generateCertificates(folder: string): Promise<void> {

@@ -33,11 +33,7 @@ describe('a real API server', async () => {
   let server: ApiServer
   before(async () => {
     server = await startApiServer()
-    const done = await server.kubectl(['apply', '--server-side', '-k', join(ROOT, 'manifests/crd')])
-    assert.equal(done.code, 0, done.err)
-    const names = Object.values(CUSTOM_RESOURCE_KINDS).map(({ plural }) => `crd/${plural}.skep.dev`)
-    const held = await server.kubectl(['wait', '--for=condition=Established', '--timeout=30s', ...names])
-    assert.equal(held.code, 0, held.err)
+    await server.installCrds('-k', join(ROOT, 'manifests/crd'))
   })
   after(() => server?.stop())
 
@@ -76,9 +72,7 @@ describe('a real API server', async () => {
     const strict = ['apply', '--dry-run=server', '--validate=strict']
     const namespace = join(ROOT, 'manifests/base/namespace.yaml')
     await server.kubectl(['apply', '-f', namespace])
-    const foreign = join(import.meta.dirname, 'testdata/cert-manager-certificates.yaml')
-    await server.kubectl(['apply', '-f', foreign])
-    await server.kubectl(['wait', '--for=condition=Established', '-f', foreign])
+    await server.installCrds('-f', join(import.meta.dirname, 'testdata/cert-manager-certificates.yaml'))
     // No controller runs here to create the default ServiceAccount.
     await server.kubectl(['create', 'serviceaccount', 'default', '-n', 'skep-system'])
     const base = await server.kubectl([...strict, '-k', join(ROOT, 'manifests/base')])

@@ -66,10 +66,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
 
   before(async () => {
     server = await startApiServer()
-    const crds = resolve(import.meta.dirname, '../../../../manifests/crd')
-    const done = await server.kubectl(['apply', '--server-side', '-k', crds])
-    assert.equal(done.code, 0, done.err)
-    await server.kubectl(['wait', '--for=condition=Established', '--timeout=60s', 'crd', '--all'])
+    await server.installCrds('-k', resolve(import.meta.dirname, '../../../../manifests/crd'))
     process.env.KUBECONFIG = await operatorKubeconfig(server)
     api = createCachingKubernetesApi(createKubeClient(), REAL_CLOCK, {
       watchedNamespaces: [],
