@@ -37,32 +37,30 @@ const DASHBOARD_ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
         `max by (skep_cluster) (skep_announce_interval_seconds{${LABEL_SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
-      timeSeriesPanel(
-        'Announces',
-        'reqps',
-        'Announces per second, by protocol.',
-        [`sum(${rateQuery('skep_udp_events_total', 'event="announces"')})`, 'UDP'],
-        [`sum(${rateQuery('skep_http_events_total', 'event="announces"')})`, 'HTTP'],
-      ),
+      timeSeriesPanel('Announces', 'reqps', 'Announces per second, by protocol.', [
+        `sum by (protocol) (${rateQuery('skep_announces_total')})`,
+        '{{protocol}}',
+      ]),
       timeSeriesPanel(
         'Announces by replica',
         'reqps',
         'Shows how evenly the load balancer distributes announces.',
-        [
-          `sum by (pod) (${rateQuery('skep_udp_events_total', 'event="announces"')} + ${rateQuery('skep_http_events_total', 'event="announces"')})`,
-          '{{pod}}',
-        ],
+        [`sum by (pod) (${rateQuery('skep_announces_total')})`, '{{pod}}'],
       ),
       timeSeriesPanel(
         'Failed requests',
         'reqps',
-        'Errors, kernel drops and timed-out requests.',
+        'Announces that got no peers, by outcome, and dropped datagrams and connections.',
         [
-          `sum by (event) (${rateQuery('skep_udp_events_total', 'event=~"errors|pending_timed_out|waiting_timed_out|pending_full|socket_drops|send_dropped"')})`,
+          `sum by (outcome) (${rateQuery('skep_announces_total', 'outcome!~"served|committed|shed"')}) > 0`,
+          '{{outcome}}',
+        ],
+        [
+          `sum by (event) (${rateQuery('skep_udp_events_total', 'event=~"socket_drops|send_dropped"')})`,
           'UDP {{event}}',
         ],
         [
-          `sum by (event) (${rateQuery('skep_http_events_total', 'event=~"refused_.*|pending_timed_out|waiting_timed_out|connections_refused"')})`,
+          `sum by (event) (${rateQuery('skep_http_events_total', 'event="connections_refused"')})`,
           'HTTP {{event}}',
         ],
       ),

@@ -2,8 +2,6 @@
 // iteration as one event in virtual time.
 
 import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
-import { createChangeAdmission } from '../announce/ratelimit/admission.ts'
-import { LonelyPeerIntervals } from '../announce/ratelimit/lonely-peers.ts'
 import { WakeupCoalescer } from '../frontend/udp/poll-delay.ts'
 import { PacketHandler } from '../frontend/udp/protocol/packet.ts'
 import { PendingCommits } from '../frontend/udp/protocol/pending.ts'
@@ -15,7 +13,6 @@ import {
 import { Inbox, Outbox, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'
 import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
 import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
-import { ConnectionIds } from '../swarm/credentials/connection-id.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { OutcomeRing } from '../threads/outcome.ts'
 import type { FrontEndRingBuffers } from '../threads/producer.ts'
@@ -146,23 +143,17 @@ export class FrontEnd {
     const pendingCommits = new PendingCommits(changeRing.slotCount, changeRing.tail)
     this.pendingCommitTable = pendingCommits
     const packetHandler = new PacketHandler({
-      lonelyPeers: new LonelyPeerIntervals(servingState, seed),
+      servingState,
       store,
       announcer: announcerWithInjectedBug(parts.injectedBug, store, seed),
-      connectionIds: new ConnectionIds(store),
       changeRing,
       peerRefreshRing,
       pendingCommits,
       counts: udpEventCounts,
-      seed: ~seed,
+      seed,
       maxResponseBytes: MAX_RESPONSE_BYTES,
-      requestTimeoutMs: REQUEST_TIMEOUT_MS,
-      admission: createChangeAdmission({
-        store,
-        floodThreshold: parts.floodThreshold,
-        maxPendingChanges: changeRing.slotCount,
-        seed: seed | 1,
-      }),
+      requestTimeoutMs: parts.injectedBug === 'serves-expired-requests' ? Infinity : REQUEST_TIMEOUT_MS,
+      floodThreshold: parts.floodThreshold,
     })
     this.udpWorkerLoop = new WorkerLoop({
       sockets: this.sockets,
@@ -174,7 +165,6 @@ export class FrontEnd {
       servingState,
       counts: udpEventCounts,
       coalescer: new WakeupCoalescer(0),
-      requestTimeoutMs: parts.injectedBug === 'serves-expired-requests' ? Infinity : REQUEST_TIMEOUT_MS,
       maxAwaitingLeader: MAX_REQUESTS_AWAITING_LEASE,
       now: () => clock.now(),
     })
@@ -182,7 +172,7 @@ export class FrontEnd {
 
   /** Number of requests that are waiting for a commit. */
   get pendingCommitCount(): number {
-    return this.pendingCommitTable.slotsInUse
+    return this.pendingCommitTable.usedSlotCount
   }
 
   receive(datagram: Datagram): void {

@@ -350,7 +350,7 @@ class CaseRunner {
   private announceBrowser(c: Case, words: Int32Array): string {
     const self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'incarnation', 1) }
     const a = new WebAnnouncer(this.store, 1, self)
-    const what = a.announceWeb(words, integerOption(c, 'want', 10))
+    const what = a.announce(words, 0, integerOption(c, 'want', 10))
     if (what >= 2) return ANNOUNCE_RESULT_NAMES[what]!
     const found = Array.from({ length: a.selectedPeerCount }, (_, i) => {
       const name = Buffer.from(a.selectedPeerIds.subarray(i * 20 + 1, i * 20 + 20))

@@ -40,6 +40,10 @@ export class PendingChanges<P extends PendingCommit> {
     this.oldestSequence = this.changeRing.tail
   }
 
+  get capacity(): number {
+    return this.changeRing.slotCount
+  }
+
   /** Number of slots in use, from the oldest pending change to the newest. */
   get usedSlotCount(): number {
     return (this.changeRing.tail - this.oldestSequence) | 0

@@ -7,7 +7,7 @@ import { Authenticator } from '@skep/tracker/announce/auth/authenticator.ts'
 import { encodePasskey } from '@skep/tracker/announce/auth/passkey.ts'
 import { LocalReplica } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { createPacketFixture } from '@skep/tracker/frontend/udp/packet-bench.case.ts'
-import { UdpPasskeyChecker } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'
+import { UrlDataReader } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'
 import { Inbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
 import { addCredentialEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
@@ -103,7 +103,7 @@ function compareVerificationTimes(
   valid: string,
   other: string,
 ): Promise<void> {
-  const checker = new UdpPasskeyChecker(store, new Authenticator(store))
+  const [urlData, authenticator] = [new UrlDataReader(), new Authenticator(store)]
   const cases = [
     { name: 'valid', passkey: valid },
     { name: 'another valid one', passkey: other },
@@ -114,7 +114,10 @@ function compareVerificationTimes(
   const inbox = new Inbox(4, 1)
   const timeBlock = (): number => {
     const startMs = performance.now()
-    for (let i = 0; i < VERIFICATIONS_PER_BLOCK; i++) checker.authenticate(inbox, 0)
+    for (let i = 0; i < VERIFICATIONS_PER_BLOCK; i++) {
+      urlData.read(inbox, 0)
+      authenticator.authenticate(urlData.credential, inbox.words, 4)
+    }
     return ((performance.now() - startMs) * 1e6) / VERIFICATIONS_PER_BLOCK
   }
   return bench.compare('verification', cases, async ({ passkey }) => {

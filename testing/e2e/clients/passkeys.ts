@@ -10,6 +10,7 @@ import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail, type Program } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
+import { type CountsByProtocol, totalOf } from '@skep/tracker/announce/counts.ts'
 import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
 import type { ClientGroup } from './drivers/group.ts'
 import { HTTP_PORT, hasContent, UDP_PORT } from './drivers/pairs.ts'
@@ -178,8 +179,11 @@ class PasskeyRun {
    */
   private async rejectionCount(): Promise<number> {
     const response = await fetch(`http://${this.trackerAddress}:${HTTP_PORT}/stats`)
-    const { udp, http } = (await response.json()) as Record<'udp' | 'http', { refusedPasskey: number }>
-    return udp.refusedPasskey + http.refusedPasskey
+    const { announces, scrapes } = (await response.json()) as Record<
+      'announces' | 'scrapes',
+      CountsByProtocol
+    >
+    return totalOf(announces, ['unauthorized']) + totalOf(scrapes, ['unauthorized'])
   }
 
   /** Returns the number of peers in a swarm, scraped with a valid passkey. */

@@ -1,5 +1,5 @@
-// Authenticates requests when passkeys are enabled (the `passkeys` setting). Each thread has one
-// authenticator, which all its front ends use. Checking a passkey that Skep issued takes one lookup in the
+// Authenticates requests when passkeys are enabled (the `passkeys` setting). Each announce pipeline has one
+// authenticator. Checking a passkey that Skep issued takes one lookup in the
 // replicated table and one comparison, because its MAC is cached per thread until the signing key is rotated.
 // An imported passkey is hashed and looked up by its hash. In both cases, the time does not reveal how much
 // of a passkey is correct.
@@ -16,13 +16,7 @@ import {
   tryFindImportedPasskeyNumber,
 } from '../../swarm/credentials/credentials.ts'
 import { hashPasskeyWords, PASSKEY_HASH_WORDS } from '../../swarm/credentials/passkey-hash.ts'
-import {
-  CHANGE_KIND_MASK,
-  CHANGE_PASSKEY_OFFSET,
-  HAS_PASSKEY_FLAG,
-  hasPortZero,
-  KIND_REMOVE_PEER,
-} from '../../swarm/table/change.ts'
+import { CHANGE_PASSKEY_OFFSET, HAS_PASSKEY_FLAG, hasPortZero, isLeave } from '../../swarm/table/change.ts'
 import { CTRL_SIGNING_KEY_GENERATION_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
@@ -68,7 +62,7 @@ export class Authenticator {
     this.refreshClock()
   }
 
-  /** Updates the cached time that credentials' expiry is checked against. Call at least twice per second. */
+  /** Updates the cached time that credentials' expiry is checked against. */
   refreshClock(): void {
     this.cachedUnixSeconds = Math.floor(this.unixTimeMs() / 1000)
   }
@@ -78,9 +72,9 @@ export class Authenticator {
     return passkeyMode(this.store)
   }
 
-  /** Like `lastAdmittedCredentialId`, but 0 while passkeys are off, when callers skip `authenticate`. */
-  get admittedCredentialNumber(): number {
-    return this.passkeyMode === PASSKEYS_OFF ? 0 : this.lastAdmittedCredentialId
+  /** True if the change record that begins with `word0` has no passkey, although one is required. */
+  lacksRequiredPasskey(word0: number): boolean {
+    return (word0 & HAS_PASSKEY_FLAG) === 0 && this.passkeyMode === PASSKEYS_REQUIRED
   }
 
   /**
@@ -199,8 +193,7 @@ export class Authenticator {
    */
   reauthenticateChange(words: Int32Array, at: number): number {
     const word0 = words[at]!
-    if (this.passkeyMode === PASSKEYS_OFF || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER)
-      return AUTH_ACCEPTED
+    if (this.passkeyMode === PASSKEYS_OFF || isLeave(word0)) return AUTH_ACCEPTED
     if ((word0 & HAS_PASSKEY_FLAG) === 0)
       return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : AUTH_ACCEPTED
     return this.credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)
@@ -214,7 +207,7 @@ export class Authenticator {
    */
   resultAfterCommit(words: Int32Array, at: number, isPeerInSwarm: boolean): number {
     const word0 = words[at]!
-    if (isPeerInSwarm || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return AUTH_ACCEPTED
+    if (isPeerInSwarm || isLeave(word0)) return AUTH_ACCEPTED
     if ((word0 & HAS_PASSKEY_FLAG) === 0)
       return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : AUTH_ACCEPTED
     const { credentialLookup } = this

@@ -1,4 +1,4 @@
-// Decides for every front end whether an announce that changes a swarm is committed, shed or rejected. It
+// Decides whether an announce that changes a swarm is committed, shed or rejected. It
 // combines the rate limit with each sender's share of the table and of the transfer feed. The sender is the
 // passkey if the announce has one, and otherwise the address. Nothing is allocated per announce, and the
 // caller supplies the time.
@@ -23,7 +23,7 @@ const {
 /** Admission result: queue the change for the Raft log, and respond after its commit. */
 export const COMMIT_CHANGE = 0
 /**
- * Admission result: respond with peers and at most SHED_REANNOUNCE_SECONDS as the interval, but store
+ * Admission result: respond with peers and a short interval, but store
  * nothing. The client's next announce repeats the change.
  */
 export const SHED_CHANGE = 1
@@ -32,9 +32,6 @@ export const SHED_CHANGE = 1
  * a leave, a completion or an announce with a passkey.
  */
 export const REJECT_CHANGE = 2
-
-/** Maximum announce interval, in seconds, for a client whose join was shed. */
-export const SHED_REANNOUNCE_SECONDS = 300
 
 /** Approximate time until a peer that stops announcing expires, in milliseconds. */
 const PEER_LIFETIME_MS = 3_600_000
@@ -45,16 +42,12 @@ const NO_PEER_BUFFER = new Uint16Array(0)
 
 export type AdmissionOptions = {
   readonly store: Store
-  /** Changes per second above which the busiest senders are limited. 0 disables all limits. */
+  /** Changes per second above which the busiest senders are limited. */
   readonly floodThreshold: number
   /** Capacity of the front end's queue of uncommitted changes. */
   readonly maxPendingChanges: number
   readonly seed: number
 }
-
-/** Returns a front end's admission control, or null if rate limiting is disabled. */
-export const createChangeAdmission = (options: AdmissionOptions): ChangeAdmission | null =>
-  options.floodThreshold === 0 ? null : new ChangeAdmission(options)
 
 export class ChangeAdmission {
   readonly rateLimiter: RateLimiter

@@ -14,6 +14,7 @@ import {
   strictAnnounceReply,
   strictScrapeReply,
 } from '@skep/wire/tracker/http-tracker.ts'
+import { announceCount } from '../../announce/counts.case.ts'
 import { accessListChangeEntry, deniedNetworksChangeEntry } from '../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
@@ -260,7 +261,7 @@ const CASES: readonly EncodingTestCase[] = [
       return [
         ...result,
         await client.announce(1, { infoHash: twentyBytesFilledWith(2) }),
-        frontEnd.counters().refusedAccess,
+        announceCount(frontEnd, 'denied_torrent'),
       ]
     },
     expected: [DENIED_TORRENT_REJECTION, DENIED_TORRENT_REJECTION, '0 1 0 | ', 2],
@@ -297,8 +298,8 @@ const CASES: readonly EncodingTestCase[] = [
     run: async (client, { frontEnd }) => [
       await client.announce(1, {}, { 'x-forwarded-for': '0.1.2.3' }),
       await client.announce(1, {}, {}),
-      frontEnd.counters().refusedAddress,
-      frontEnd.counters().refusedForwarded,
+      announceCount(frontEnd, 'denied_address'),
+      announceCount(frontEnd, 'no_client_address'),
     ],
     expected: [
       formatRejection('0.1.2.3 is not a valid peer address', 'permission_denied'),
@@ -411,7 +412,7 @@ const CASES: readonly EncodingTestCase[] = [
           from,
         )
       const hundred = Array.from({ length: 100 }, (_, n) => one(n + 1)).join('')
-      while (frontEnd.counters().notStored! < 100) await sendRaw(port, hundred, 100)
+      while (announceCount(frontEnd, 'shed') < 100) await sendRaw(port, hundred, 100)
       const result = await client.announce(1, {}, { 'x-forwarded-for': '8.8.8.9' })
       return [result, await client.announce(2, {}, { 'x-forwarded-for': '8.8.4.4' })]
     },

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from '../../announce/counts.ts'
 import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
-import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from './announce/tracker.ts'
 import { FastPathParser } from './fast-path.ts'
 
 const parser = new FastPathParser()

@@ -3,8 +3,8 @@
 // (http1-exchange.ts), including any that two parsers could interpret differently: a GET with a body, an
 // unusual line ending, a folded header or a missing Host.
 
+import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from '../../announce/counts.ts'
 import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
-import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from './announce/tracker.ts'
 import { appendPasskeyToQuery, matchTrackerRoute } from './routes.ts'
 
 /** Maximum size of a request head, in bytes. */

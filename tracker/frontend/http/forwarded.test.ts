@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { externalIpText, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
+import { announceCount } from '../../announce/counts.case.ts'
 import { announce, get, scrape, setUp, testAnnounceQuery, twentyBytesFilledWith } from './client.case.ts'
 
 const { port, frontEnd: front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
@@ -84,7 +85,7 @@ for (const [variant, headers] of Object.entries(HEADERS_BY_PARSER_PATH)) {
 
 test('counts announces with an unusable X-Forwarded-For header', () => {
   assert.equal(
-    front.counters().refusedForwarded,
+    announceCount(front, 'no_client_address'),
     Object.keys(HEADERS_BY_PARSER_PATH).length * unusableForwardedForCases.length * 4,
   )
 })

@@ -6,7 +6,8 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { ANNOUNCE_REQUEST } from './announce/tracker.ts'
+import { announceCount } from '../../announce/counts.case.ts'
+import { ANNOUNCE_REQUEST } from '../../announce/counts.ts'
 import {
   bufferedBytesOf,
   checkTimeoutsAsIfElapsed,
@@ -154,9 +155,10 @@ for (const [name, request] of Object.entries({
     // Send the pipelined requests once in a single write, and once split in the middle of each blank line.
     for (const fragments of [[text], text.split(/(?<=\r\n\r)/)]) {
       const before = front.counters()
+      const announcesBefore = announceCount(front)
       assert.deepEqual(statusCodesIn(await sendRaw(port, fragments)), [200, 200, 200, 200, 200])
       const after = front.counters()
-      assert.equal(after.announces! - before.announces!, 3)
+      assert.equal(announceCount(front) - announcesBefore, 3)
       assert.equal(after.slowPath! + after.calls! - before.slowPath! - before.calls!, 2)
     }
   })

@@ -6,6 +6,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
+import { announceCount } from '../../announce/counts.case.ts'
 import { setUp, testAnnounceQuery, twentyBytesFilledWith } from './client.case.ts'
 
 const { port, frontEnd: front, replica } = await setUp(null, { trustedProxies: ['127.0.0.2'] })
@@ -195,7 +196,7 @@ for (const [name, text, status] of MALFORMED_REQUESTS)
 
 test('does not parse a request body as the next request', async () => {
   const inner = `GET ${announceTarget(1)} HTTP/1.1\r\nHost: t\r\n\r\n`
-  const before = front.counters().announces
+  const before = announceCount(front)
   for (const length of [`Content-Length: ${inner.length}`, 'Transfer-Encoding: chunked']) {
     const variant: RequestSendingVariant = {
       formatRequest: () => `GET /livez HTTP/1.1\r\nHost: t\r\n${length}\r\n\r\n${inner}`,
@@ -204,5 +205,5 @@ test('does not parse a request body as the next request', async () => {
     assert.equal(status, 200)
     assert.match(head, /Connection: close/)
   }
-  assert.equal(front.counters().announces, before)
+  assert.equal(announceCount(front), before)
 })

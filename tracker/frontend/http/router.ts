@@ -1,11 +1,11 @@
 // Routes every request that does not take the fast path, for both HTTP/1.1 and HTTP/2: RPCs, pages, and
 // tracker requests in less common forms. Tracker requests get the same responses as on the fast path.
 
+import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from '../../announce/counts.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
 import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
 import { HTTP_UNAVAILABLE, RETRY_AFTER_SECONDS } from './announce/responses.ts'
-import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from './announce/tracker.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
 import { PAGE_HEADERS, type Page, renderPage, textPage } from './pages/pages.ts'
 import { addressText, type ClientAddress } from './request/address.ts'

@@ -12,6 +12,7 @@ import {
   scrapeQuery,
   strictAnnounceReply,
 } from '@skep/wire/tracker/http-tracker.ts'
+import { announceCount } from '../../announce/counts.case.ts'
 import { accessListChangeEntry } from '../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
@@ -177,7 +178,7 @@ test('sends every announce with an event through the Raft log, because the local
   for (const event of ['stopped', 'started', 'started', 'completed', 'completed'] as const)
     await announce(setup, 1, { event, left: event === 'completed' ? 0 : 1 })
   await announce(setup, 1, { event: '', left: 0 })
-  assert.equal(setup.frontEnd.counters().pending, 5)
+  assert.equal(announceCount(setup.frontEnd, 'committed'), 5)
   assert.deepEqual(
     [setup.replica.store.readCounter('joins'), setup.replica.store.readCounter('completions')],
     [1, 1],
@@ -188,7 +189,7 @@ test('rejects an announce from a private IP address when allowPrivate is off', a
   const setup = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
   const { reason } = await expectAnnounceFailure(setup.port, `/announce?${testAnnounceQuery(1)}`)
   assert.equal(reason, '127.0.0.1 is a private IP address, which this tracker does not accept')
-  assert.equal(setup.frontEnd.counters().refusedAddress, 1)
+  assert.equal(announceCount(setup.frontEnd, 'denied_address'), 1)
 })
 
 test('uses X-Forwarded-For from a trusted proxy and ignores it from other clients', async (t) => {
@@ -268,9 +269,9 @@ test('responds with 503 to a rate-limited leave, and commits every leave that it
   const path = `/announce?${testAnnounceQuery(1, { event: 'stopped' })}`
   while ((await get(setup.port, path)).status === 200) {
     acknowledged++
-    assert.equal(setup.frontEnd.counters().pending, acknowledged)
+    assert.equal(announceCount(setup.frontEnd, 'committed'), acknowledged)
   }
-  assert.equal(setup.frontEnd.counters().rateLimited, 1)
+  assert.equal(announceCount(setup.frontEnd, 'rate_limited'), 1)
 })
 
 test('returns peers to a client with port 0 but does not store it', async (t) => {
@@ -294,7 +295,7 @@ test('times out an announce that waits for its commit, and frees its slot when t
     (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(2)}`, {}, 503)).reason,
     /busy/,
   )
-  assert.deepEqual([frontEnd.counters().pendingTimedOut, frontEnd.counters().pendingFull], [1, 1])
+  assert.deepEqual([announceCount(frontEnd, 'commit_unknown'), announceCount(frontEnd, 'busy')], [1, 1])
   replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   await waitUntil(() => frontEnd.counters().pendingNow === 0)
@@ -315,7 +316,7 @@ test('without a leader, queues a bounded number of requests and serves them once
   replica.sharedState.setState(SERVING)
   assert.equal((await first).incomplete, 1)
   assert.equal((await second).files.size, 1)
-  assert.equal(frontEnd.counters().announces, 2)
+  assert.equal(announceCount(frontEnd), 2)
 })
 
 test('returns 503 if no leader appears in time', async (t) => {

@@ -4,6 +4,7 @@
 import type { Socket } from 'node:net'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
+import type { RequestCounts } from '../../announce/counts.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { DeniedNetworks } from '../../swarm/table/networks.ts'
@@ -129,6 +130,7 @@ export type HttpFrontEnd = {
   /** The hosts actually listened on. An address family that the machine lacks is skipped. */
   readonly hosts: readonly string[]
   counters(): Record<string, number>
+  readonly requestCounts: RequestCounts
   /**
    * Stops accepting requests, waits up to about `requestTimeoutMs` for pending ones, and closes all
    * connections.
@@ -211,6 +213,10 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   readonly onError = (error: unknown): void => this.options.onError?.(error)
+
+  get requestCounts(): RequestCounts {
+    return this.tracker.pipeline.requestCounts
+  }
 
   get hsts(): boolean {
     return this.options.tls?.hsts === true
@@ -503,7 +509,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
 
   /** Responds to announces whose commit result has arrived. Returns true if some need another attempt. */
   private readonly respondAfterCommits = (): boolean => {
-    this.tracker.respondAfterCommits()
+    this.tracker.respondAfterCommits(monotonicMs())
     if (this.tracker.pendingChanges.hasUnpublishedChanges) this.scheduleIterationEnd()
     return this.tracker.hasResponsesToRetry
   }

@@ -12,6 +12,7 @@ import { createCertificateAuthority } from '@skep/runtime/tls/certificate-author
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { externalIpText, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { WebSocket } from 'ws'
+import { announceCount } from '../../announce/counts.case.ts'
 import {
   announce,
   get,
@@ -144,7 +145,7 @@ test('redirects plaintext requests to HTTPS when TLS is required', async (t) => 
   const own = await get(port, call, { ...json, body: JSON.stringify({ infoHashes: ['01'.repeat(20)] }) })
   assert.deepEqual([own.status, JSON.parse(own.body.toString()).swarms.length], [200, 1])
   assert.equal(frontEnd.counters().refusedPlain, 4)
-  assert.equal(frontEnd.counters().announces, 0)
+  assert.equal(announceCount(frontEnd), 0)
 })
 
 test('accepts a PROXY protocol header from a trusted proxy before TLS and before plain HTTP', async (t) => {

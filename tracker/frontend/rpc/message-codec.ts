@@ -10,24 +10,26 @@ import type {
   ScrapeResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import type { PresentedCredential, SignedRpcFields } from '../../announce/auth/presented-credential.ts'
+import * as outcomes from '../../announce/outcomes.ts'
 import type { Publication } from '../../swarm/table/publications.ts'
-import type { FailureKind, RequestCodec } from '../http/announce/codec.ts'
+import type { RequestCodec } from '../http/announce/codec.ts'
 import type { ResponseRecipient } from '../http/announce/pending-request.ts'
 import type { AnnounceQuery, ScrapeQuery } from '../http/announce/query.ts'
 import type { AnnounceIntervals, SwarmCounts } from '../http/announce/responses.ts'
 import { addressText, type ClientAddress } from '../http/request/address.ts'
 
 /**
- * The Connect error code for each kind of failure, as in the control API. After Unavailable a client can
- * retry. After DeadlineExceeded it should check whether the change took effect.
+ * The Connect error code of each failure, as in the control API. The others are Unavailable, and a client can
+ * retry them. After DeadlineExceeded it should check whether the change took effect.
  */
-const FAILURE_CODES: { readonly [cause in FailureKind]: Code } = {
-  invalid: Code.InvalidArgument,
-  unauthenticated: Code.Unauthenticated,
-  forbidden: Code.PermissionDenied,
-  noClientAddress: Code.FailedPrecondition,
-  unavailable: Code.Unavailable,
-  unknown: Code.DeadlineExceeded,
+const FAILURE_CODES: Readonly<Record<number, Code>> = {
+  [outcomes.INVALID]: Code.InvalidArgument,
+  [outcomes.NO_CLIENT_ADDRESS]: Code.FailedPrecondition,
+  [outcomes.DENIED_NETWORK]: Code.PermissionDenied,
+  [outcomes.DENIED_ADDRESS]: Code.PermissionDenied,
+  [outcomes.DENIED_TORRENT]: Code.PermissionDenied,
+  [outcomes.UNAUTHORIZED]: Code.Unauthenticated,
+  [outcomes.COMMIT_UNKNOWN]: Code.DeadlineExceeded,
 }
 
 export type RpcAnnounce = {
@@ -127,8 +129,8 @@ export class RpcAnnounceScrapeCodec implements RequestCodec, ResponseRecipient {
     }
   }
 
-  onFailed(cause: FailureKind, reason: string): void {
-    this.failure = new ConnectError(reason, FAILURE_CODES[cause])
+  onFailed(outcome: number, reason: string): void {
+    this.failure = new ConnectError(reason, FAILURE_CODES[outcome] ?? Code.Unavailable)
   }
 
   /** Returns the announce response, or throws the ConnectError that the request failed with. */

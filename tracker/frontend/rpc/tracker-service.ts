@@ -16,9 +16,10 @@ import {
   Tracker,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import type { SignedRpcFields } from '../../announce/auth/presented-credential.ts'
+import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from '../../announce/counts.ts'
+import { EXPIRED, FAILURE_MESSAGES } from '../../announce/outcomes.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { ANNOUNCE_REQUEST, REQUEST_EXPIRED_MESSAGE, SCRAPE_REQUEST } from '../http/announce/tracker.ts'
 import { addressText, type ClientAddress } from '../http/request/address.ts'
 import type { RpcHandler } from '../http/request/messages.ts'
 import {
@@ -104,7 +105,7 @@ class TrackerService implements RpcHandler {
       router.rpc(Tracker.method.publish, (request, context) => {
         const { values } = context
         if (options.tracker.countIfExpired(monotonicMs()))
-          throw new ConnectError(REQUEST_EXPIRED_MESSAGE, Code.Unavailable)
+          throw new ConnectError(FAILURE_MESSAGES[EXPIRED]!, Code.Unavailable)
         return publisher.handle(
           request,
           values.get(CLIENT_ADDRESS_CONTEXT_KEY),
@@ -150,7 +151,7 @@ class TrackerService implements RpcHandler {
     try {
       if (request.path.startsWith(CLUSTER_RPC_PREFIX))
         return this.options.tracker.countIfExpired(monotonicMs())
-          ? connectErrorResponse(503, 'unavailable', REQUEST_EXPIRED_MESSAGE)
+          ? connectErrorResponse(503, 'unavailable', FAILURE_MESSAGES[EXPIRED]!)
           : await this.options.serveControlApi(request)
       const permission = this.permissionOf(request)
       if (SWARM_LISTING_RPC_PATHS.includes(request.path) && mayRead(permission)) {

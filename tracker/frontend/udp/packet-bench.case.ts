@@ -1,16 +1,13 @@
 // Runs the real packet handler without sockets or threads, for fuzzing and for tests that build datagrams
 // byte by byte. The caller decides whether each swarm change commits or fails.
 
-import type { ChangeAdmission } from '../../announce/ratelimit/admission.ts'
-import { LonelyPeerIntervals } from '../../announce/ratelimit/lonely-peers.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
-import { Announcer } from '../../swarm/queries/announce.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { APPLIED, type ChangeCommitResult } from '../../threads/outcome.ts'
 import { allocateFrontEndRings, type FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
-import { allocateSharedStateBuffer, SharedReplicaState } from '../../threads/state.ts'
+import { allocateSharedStateBuffer, SERVING, SharedReplicaState } from '../../threads/state.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { PacketHandler } from './protocol/packet.ts'
 import { PendingCommits } from './protocol/pending.ts'
@@ -48,8 +45,9 @@ export type PacketFixtureOptions = {
    * 32-bit words of proxy routing data saved per datagram (socket/slots.ts). It is 0 without a proxy port.
    */
   readonly routeWords?: number
-  /** Null disables rate limiting. */
-  readonly admission?: ChangeAdmission | null
+  readonly floodThreshold?: number
+  /** By default, the replica holds a lease that never ends. */
+  readonly servingState?: SharedReplicaState
 }
 
 /** Creates a UDP packet handler without sockets that reads the swarm table in `buffers`. */
@@ -62,7 +60,8 @@ export function createPacketFixture(
     requestTimeoutMs = 3500,
     seed = 1,
     routeWords = 0,
-    admission = null,
+    floodThreshold = 0,
+    servingState = new SharedReplicaState(allocateSharedStateBuffer()),
   } = options
   const producer = options.changeRingBuffers ?? allocateFrontEndRings(1024, 1024)
   const store = new Store(buffers)
@@ -71,22 +70,29 @@ export function createPacketFixture(
   const pendingCommits = new PendingCommits(changeRing.slotCount, changeRing.tail, routeWords)
   const counts = counterArrayOver(createCounterBuffer())
   const connectionIds = new ConnectionIds(store)
-  const announcer = new Announcer(store, seed)
   const packetHandler = new PacketHandler({
     store,
-    announcer,
-    connectionIds,
+    servingState,
     changeRing,
     peerRefreshRing,
     pendingCommits,
     counts,
-    lonelyPeers: new LonelyPeerIntervals(new SharedReplicaState(allocateSharedStateBuffer()), seed),
     seed,
     maxResponseBytes,
     requestTimeoutMs,
-    admission,
+    floodThreshold,
   })
-  packetHandler.beginBatch(0, 1800, false)
+  const beginBatch: PacketHandlerFixture['beginBatch'] = (nowMs, intervalSeconds, storeFull = false) => {
+    servingState.setAnnounceIntervalSeconds(intervalSeconds)
+    servingState.setDiskFull(storeFull)
+    connectionIds.reloadKeysAndTime(nowMs)
+    packetHandler.beginBatch(nowMs)
+  }
+  if (options.servingState === undefined) {
+    servingState.setState(SERVING)
+    servingState.setLeaseUntil(Number.POSITIVE_INFINITY)
+  }
+  beginBatch(0, 1800)
   const boxes = { 4: new Inbox(4, 1), 6: new Inbox(6, 1) }
   const outs = { 4: new Outbox(4, 1, maxResponseBytes), 6: new Outbox(6, 1, maxResponseBytes) }
   let resolved = changeRing.tail
@@ -122,11 +128,9 @@ export function createPacketFixture(
       return takeResponse(outbox, packetHandler.respondToCommitResult(slot, outcome, outbox))
     },
     get pendingCount() {
-      return pendingCommits.slotsInUse
+      return pendingCommits.usedSlotCount
     },
-    beginBatch(nowMs, intervalSeconds, storeFull = false) {
-      packetHandler.beginBatch(nowMs, intervalSeconds, storeFull)
-    },
+    beginBatch,
   }
 }
 

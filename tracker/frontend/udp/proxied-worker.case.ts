@@ -80,6 +80,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedProxies: readonly
   const { servingState } = replica
   const bench = createPacketFixture(replica.storeBuffers, {
     changeRingBuffers,
+    servingState,
     routeWords: PROXY_ROUTE_WORDS,
   })
   const { packetHandler, pendingCommits, changeRing, peerRefreshRing, counts } = bench
@@ -107,7 +108,6 @@ export function createProxiedWorker(host = '127.0.0.1', trustedProxies: readonly
   const more = {
     counts,
     coalescer: new WakeupCoalescer(0),
-    requestTimeoutMs: 3500,
     maxAwaitingLeader: BATCH_SIZE,
     now,
   }

@@ -6,6 +6,7 @@ import { createSocket } from 'node:dgram'
 import { writeSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
+import { RequestCounts } from '../../announce/counts.ts'
 import { PacketLossWarning } from '../../announce/ratelimit/loss-warning.ts'
 import { createTopTalkersBuffer, readTopTalkers } from '../../announce/ratelimit/top-talkers.ts'
 import type { ForwardQueueBuffers } from '../../shard/forward/queue.ts'
@@ -76,6 +77,7 @@ export type UdpWorkers = {
   readonly receiveBufferBytes: readonly number[]
   /** Returns the counters (socket/counters.ts), summed over all workers. */
   counters(): Record<UdpCounter, number>
+  readonly requestCounts: readonly RequestCounts[]
   /** Returns warnings that name the busiest networks while datagrams are being dropped. */
   floodWarnings(): string[]
   /** Each worker's shared memory with statistics on the busiest senders (ratelimit/top-talkers.ts). */
@@ -145,6 +147,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },
     receiveBufferBytes: startup[0]!.receiveBufferBytes,
     counters: () => sumCounters(counts),
+    requestCounts: running.map(({ config }) => new RequestCounts(config.requestCounts)),
     floodWarnings: () => losses.warnings(),
     topTalkers,
     stop,
@@ -168,6 +171,7 @@ const workerConfigFor = (
   changeRingBuffers: options.ringBuffersByWorker[i]!,
   forwardQueue: options.forwardQueues?.[i] ?? null,
   counters: createCounterBuffer(),
+  requestCounts: new RequestCounts().values.buffer,
   topTalkers: createTopTalkersBuffer(),
 })
 

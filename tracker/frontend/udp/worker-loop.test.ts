@@ -12,6 +12,7 @@ import {
   encodeRequest,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
+import { announceCount } from '../../announce/counts.case.ts'
 import {
   CONNECTION_ID_KEY_STATE_WORDS,
   CONNECTION_ID_WINDOW_MS,
@@ -24,7 +25,7 @@ import { allocateFrontEndRings } from '../../threads/producer.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { createPacketFixture } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
-import { ANNOUNCES, EXPIRED_REQUESTS, SWARM_READ_CONFLICTS } from './socket/counters.ts'
+import { SWARM_READ_CONFLICTS } from './socket/counters.ts'
 import { AF_INET, Inbox, Outbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'
@@ -81,7 +82,7 @@ function createWorker(replica = new LocalReplica(16 << 20)) {
   replica.attachWorkerRings(changeRingBuffers)
   const { packetHandler, pendingCommits, changeRing, peerRefreshRing, counts } = createPacketFixture(
     replica.storeBuffers,
-    { changeRingBuffers },
+    { changeRingBuffers, servingState: replica.servingState },
   )
   const { socket, arriving, sent } = socketInMemory()
   const { servingState } = replica
@@ -101,7 +102,6 @@ function createWorker(replica = new LocalReplica(16 << 20)) {
   const loop = new WorkerLoop({
     ...parts,
     coalescer: new WakeupCoalescer(0),
-    requestTimeoutMs: 3500,
     maxAwaitingLeader: BATCH_SIZE,
     now,
   })
@@ -112,7 +112,17 @@ function createWorker(replica = new LocalReplica(16 << 20)) {
     loop.runIteration()
     return responses()
   }
-  return { replica, servingState, loop, arriving, clock, responses, exchange, counts }
+  return {
+    replica,
+    servingState,
+    loop,
+    arriving,
+    clock,
+    responses,
+    exchange,
+    counts,
+    pipeline: packetHandler.pipeline,
+  }
 }
 
 const connectRequest = (transactionId: number): Uint8Array =>
@@ -177,7 +187,7 @@ test('if the read lease expires while queued requests are handled, each gets one
 })
 
 test('after a freeze, drops all announces in the socket buffer but serves connects and later requests', () => {
-  const { replica, loop, arriving, clock, responses, exchange, counts } = createWorker()
+  const { replica, loop, arriving, clock, responses, exchange, pipeline } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
   for (let n = 0; n < 3 * BATCH_SIZE; n++) arriving.push(startedAnnounce(id, 10 + n))
   arriving.push(connectRequest(2))
@@ -186,7 +196,7 @@ test('after a freeze, drops all announces in the socket buffer but serves connec
   assert.deepEqual(kindsAndTransactionIds(responses()), ['connect 2'])
   exchange(startedAnnounce(id, 3))
   replica.applyQueuedChanges()
-  assert.deepEqual([replica.processedChangeCount, counts[EXPIRED_REQUESTS]], [1, 3 * BATCH_SIZE])
+  assert.deepEqual([replica.processedChangeCount, announceCount(pipeline, 'expired')], [1, 3 * BATCH_SIZE])
 })
 
 test('the time in the socket buffer counts toward the wait for a leader', () => {
@@ -209,7 +219,7 @@ test('keeps serving a socket that is never empty', () => {
 })
 
 test('retries a re-announce while its swarm is being modified, and sends it through the Raft log after a timeout', () => {
-  const { replica, loop, clock, responses, exchange, counts } = createWorker()
+  const { replica, loop, clock, responses, exchange, counts, pipeline } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
   exchange(startedAnnounce(id, 2))
   replica.applyQueuedChanges()
@@ -230,7 +240,7 @@ test('retries a re-announce while its swarm is being modified, and sends it thro
   assert.deepEqual(kindsAndTransactionIds(responses()), ['announce 2'])
   assert.equal(loop.shouldYield, false)
   assert.equal(replica.processedChangeCount, 1)
-  assert.deepEqual([counts[ANNOUNCES], counts[SWARM_READ_CONFLICTS]], [2, 1])
+  assert.deepEqual([announceCount(pipeline), counts[SWARM_READ_CONFLICTS]], [2, 1])
 
   writing()
   exchange(regularAnnounce(id, 2))

@@ -4,8 +4,9 @@
 // checked again before each batch is sent. Requests that have waited past their deadline are dropped.
 // protocol/packet.ts handles the individual datagrams.
 
+import { EXPIRED, NO_LEADER } from '../../announce/outcomes.ts'
 import { MAX_PREFETCH_BATCH } from '../../swarm/machine/prefetch.ts'
-import { APPLIED, type OutcomeRing } from '../../threads/outcome.ts'
+import { APPLIED, COMMIT_OUTCOME_UNKNOWN, type OutcomeRing } from '../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { type SharedReplicaState, STOPPING } from '../../threads/state.ts'
 import { HeavySenderBacklog } from './filter/backlog.ts'
@@ -20,10 +21,7 @@ import {
   AWAITING_COMMIT_GAUGE,
   AWAITING_LEADER_GAUGE,
   DATAGRAMS_RECEIVED,
-  DROPPED_LEADER_QUEUE_FULL,
   DROPPED_SEND_BUFFER_FULL,
-  EXPIRED_REQUESTS,
-  LEADER_WAIT_TIMEOUTS,
   MULTICAST_BEFORE_LEADERSHIP,
   MULTICAST_DROPPED_BY_FOLLOWER,
   MULTICAST_FOR_OTHER_SHARD,
@@ -58,8 +56,8 @@ const SWARM_READ_RETRY_SLEEP_MS = 1
 const MAX_POSTPONED_REQUESTS = 64
 /** An announce whose swarm is still being modified after this many milliseconds goes through the Raft log. */
 const MAX_POSTPONE_MS = 20
-/** Interval for reloading settings and the kernel's counters, in milliseconds. */
-const SETTINGS_RELOAD_INTERVAL_MS = 500
+/** Interval for reloading the denied networks and the kernel's counters, in milliseconds. */
+const UPKEEP_INTERVAL_MS = 500
 
 export type WorkerLoopOptions = {
   readonly sockets: readonly UdpSocket[]
@@ -73,7 +71,6 @@ export type WorkerLoopOptions = {
   readonly coalescer: WakeupCoalescer
   /** Drops or defers datagrams by their sender. */
   readonly senderFilter?: SenderFilter
-  readonly requestTimeoutMs: number
   /** Maximum number of requests queued per socket while there is no leader. */
   readonly maxAwaitingLeader: number
   /** Returns monotonic time in milliseconds. */
@@ -125,7 +122,7 @@ export class WorkerLoop {
   private readonly options: WorkerLoopOptions
   private readonly socketStates: readonly SocketState[]
   private nowMs = 0
-  private lastSettingsReloadMs = -Infinity
+  private lastUpkeepMs = -Infinity
   /** True if this replica had a read lease in the previous iteration. */
   private hadLease = false
   private publishedTail: number
@@ -145,6 +142,7 @@ export class WorkerLoop {
         new SocketState(i, socket, options.maxAwaitingLeader, options.sockets.length === 1, options.now()),
     )
     this.publishedTail = options.changeRing.tail
+    options.packetHandler.multicastSocket = this.socketStates.findIndex(({ isMulticast }) => isMulticast)
   }
 
   /** Runs one iteration. Returns false if there appears to be nothing left to do. */
@@ -153,13 +151,11 @@ export class WorkerLoop {
     const now = this.options.now()
     this.nowMs = now
     const state = servingState.state
-    const serving = servingState.canServeReads(now)
-    // Without a read lease the replicated settings may have been stale, so reload them when the lease
-    // returns.
-    if (now - this.lastSettingsReloadMs >= SETTINGS_RELOAD_INTERVAL_MS || (serving && !this.hadLease))
-      this.reloadSettingsAndCounters(now)
+    packetHandler.beginBatch(now)
+    const serving = packetHandler.pipeline.hasLease
+    // Without a read lease the denied networks may have been stale, so reload them when the lease returns.
+    if (now - this.lastUpkeepMs >= UPKEEP_INTERVAL_MS || (serving && !this.hadLease)) this.runUpkeep(now)
     this.hadLease = serving
-    packetHandler.beginBatch(now, servingState.intervalSeconds, servingState.diskFull)
     let busy = false
     this.lastDatagramCount = 0
     this.shouldYield = false
@@ -186,7 +182,7 @@ export class WorkerLoop {
     if (waiting > 0) this.suggestedSleepMs = NO_LEASE_SLEEP_MS
     if (retries > 0) this.suggestedSleepMs = SWARM_READ_RETRY_SLEEP_MS
     counts[AWAITING_LEADER_GAUGE] = waiting
-    counts[AWAITING_COMMIT_GAUGE] = pendingCommits.slotsInUse
+    counts[AWAITING_COMMIT_GAUGE] = pendingCommits.usedSlotCount
     this.publishRings()
     return busy
   }
@@ -205,7 +201,7 @@ export class WorkerLoop {
     const forwarded = packetHandler.forwarded!
     for (let index = forwarded.readNextResponse(); index >= 0; index = forwarded.readNextResponse()) {
       const { socket } = this.socketStates[index]!
-      packetHandler.respondToForwardedRequest(socket.outbox)
+      packetHandler.respondToForwardedRequest(socket.outbox, index)
       if (socket.outbox.queuedCount === socket.outbox.slotCount) this.sendOutboxAndCount(socket)
     }
     for (const { socket } of this.socketStates)
@@ -215,7 +211,7 @@ export class WorkerLoop {
   /** True if no request waits for its commit, for a retry or for another shard. */
   get hasNoPendingAnnounces(): boolean {
     return (
-      this.options.pendingCommits.slotsInUse === 0 &&
+      this.options.pendingCommits.usedSlotCount === 0 &&
       (this.options.packetHandler.forwarded?.queue.pendingCount ?? 0) === 0 &&
       this.socketStates.every((socketState) => socketState.swarmBusyRetries.count === 0)
     )
@@ -252,7 +248,7 @@ export class WorkerLoop {
     // A multicast request gets a response only if this replica has been the leader ever since it arrived.
     if (socketState.isMulticast && !(this.leaderSinceMs() <= pendingCommits.arrivedMs[slot]!)) {
       counts[RESPONSES_DROPPED_LEASE_LOST]!++
-      pendingCommits.freeSlot(slot)
+      packetHandler.respondToCommitResult(slot, COMMIT_OUTCOME_UNKNOWN, outbox)
       return false
     }
     if (outbox.queuedCount === outbox.slotCount) this.sendIfLeaseHeld(socketState, socketState.socket.inbox)
@@ -280,7 +276,7 @@ export class WorkerLoop {
     if (received > 0) counts[RECEIVED_BATCHES]!++
     this.lastDatagramCount += received
     this.options.coalescer.recordDatagrams(received)
-    if (this.isPastDeadline(arrivalTimes.batchArrivedMs)) this.dropExpiredRequests(socket.inbox, received)
+    if (this.isPastDeadline(arrivalTimes.batchArrivedMs)) this.dropExpiredRequests(socketState, received)
     const n =
       senderFilter?.filterBatch(socket.inbox, received, more, heavySenderBacklog, this.nowMs) ?? received
     if (socketState.isMulticast) this.receiveMulticast(socketState, n, serving)
@@ -290,18 +286,18 @@ export class WorkerLoop {
   }
 
   private isPastDeadline(arrivedMs: number): boolean {
-    return this.nowMs - arrivedMs > this.options.requestTimeoutMs
+    return this.options.packetHandler.pipeline.isExpired(arrivedMs)
   }
 
   /**
-   * Marks the announces and scrapes among the first `n` datagrams as dropped. Their clients may have retried
-   * at another replica and moved on. Connects are kept, because a late response to one does no harm.
+   * Marks the announces and scrapes among the first `n` datagrams as dropped. Connects are kept, because
+   * a late response to one does no harm.
    */
-  private dropExpiredRequests(inbox: Inbox, n: number): void {
+  private dropExpiredRequests({ socket: { inbox }, socketIndex }: SocketState, n: number): void {
     for (let i = 0; i < n; i++) {
       if (!looksLikeRequest(inbox, i) || looksLikeConnect(inbox, i)) continue
       inbox.lengths[i * 16 + 14] = -1
-      this.options.counts[EXPIRED_REQUESTS]!++
+      this.options.packetHandler.countDropped(inbox, i, socketIndex, EXPIRED)
     }
   }
 
@@ -321,20 +317,16 @@ export class WorkerLoop {
       if (inbox.lengths[i * 16 + 14]! < 0) continue
       if (serving && since === Number.POSITIVE_INFINITY) counts[MULTICAST_DROPPED_BY_FOLLOWER]!++
       else if (serving) this.handleMulticast(socketState, inbox, i, since)
-      else if (looksLikeRequest(inbox, i))
-        counts[
-          socketState.awaitingLease.push(inbox, i, inbox.arrivedMs(i))
-            ? WAITED_FOR_LEADER
-            : DROPPED_LEADER_QUEUE_FULL
-        ]!++
+      else this.queueUntilLease(socketState, inbox, i, inbox.arrivedMs(i))
     }
   }
 
   private handleMulticast(socketState: SocketState, inbox: Inbox, i: number, since: number): void {
-    const { counts } = this.options
+    const { counts, packetHandler } = this.options
     const arrivedMs = inbox.arrivedMs(i)
     if (arrivedMs < since) counts[MULTICAST_BEFORE_LEADERSHIP]!++
-    else if (this.isPastDeadline(arrivedMs)) counts[LEADER_WAIT_TIMEOUTS]!++
+    else if (this.isPastDeadline(arrivedMs))
+      packetHandler.countDropped(inbox, i, socketState.socketIndex, EXPIRED)
     else if (!this.isMulticastForThisShard(inbox, i)) counts[MULTICAST_FOR_OTHER_SHARD]!++
     else {
       const { outbox } = socketState.socket
@@ -349,7 +341,7 @@ export class WorkerLoop {
    */
   private isMulticastForThisShard(inbox: Inbox, i: number): boolean {
     const { packetHandler } = this.options
-    if (!packetHandler.isSharded) return true
+    if (!packetHandler.pipeline.routes.isSharded) return true
     const { queue } = packetHandler.forwarded!
     const w = i * inbox.strideWords
     const hasInfoHash = inbox.words[w + 2] === ACTION_ANNOUNCE && inbox.lengths[i * 16 + 14]! >= 36
@@ -426,7 +418,7 @@ export class WorkerLoop {
       const arrivedMs = swarmBusyRetries.oldestArrivalMs
       swarmBusyRetries.removeOldest(1)
       if (this.isPastDeadline(arrivedMs)) {
-        this.options.counts[EXPIRED_REQUESTS]!++
+        packetHandler.countDropped(swarmBusyRetries.queuedDatagrams, slot, socketState.socketIndex, EXPIRED)
         continue
       }
       if (!serving) {
@@ -451,13 +443,12 @@ export class WorkerLoop {
   private handleWithoutLease(socketState: SocketState, inbox: Inbox, n: number): void {
     const { packetHandler } = this.options
     if (socketState.socket.outbox.queuedCount > 0) this.sendIfLeaseHeld(socketState, inbox)
-    packetHandler.forwardsAllRequests = packetHandler.isSharded && packetHandler.hasConnectionIdKey
+    const canForward = packetHandler.pipeline.routes.isSharded && packetHandler.hasConnectionIdKey
     for (let i = 0; i < n; i++) {
-      if (packetHandler.forwardsAllRequests || packetHandler.canServeAsConnectRequest(inbox, i))
+      if (canForward || packetHandler.canServeAsConnectRequest(inbox, i))
         this.handleDatagram(socketState, inbox, i)
       else this.queueUntilLease(socketState, inbox, i)
     }
-    packetHandler.forwardsAllRequests = false
     this.sendConnectResponses(socketState)
   }
 
@@ -474,11 +465,13 @@ export class WorkerLoop {
     i: number,
     arrivedMs = socketState.arrivalTimes.batchArrivedMs,
   ): void {
-    const { counts } = this.options
+    const { counts, packetHandler } = this.options
     if (!looksLikeRequest(inbox, i)) return
-    const queued = socketState.awaitingLease.push(inbox, i, arrivedMs)
-    counts[queued ? WAITED_FOR_LEADER : DROPPED_LEADER_QUEUE_FULL]!++
-    if (queued && looksLikeConnect(inbox, i)) socketState.mayHaveConnects = true
+    if (!socketState.awaitingLease.push(inbox, i, arrivedMs))
+      return void packetHandler.countDropped(inbox, i, socketState.socketIndex, NO_LEADER)
+    counts[WAITED_FOR_LEADER]!++
+    // Only the leader responds to multicast requests.
+    if (!socketState.isMulticast && looksLikeConnect(inbox, i)) socketState.mayHaveConnects = true
   }
 
   /**
@@ -501,11 +494,10 @@ export class WorkerLoop {
     this.sendConnectResponses(socketState)
   }
 
-  private dropTimedOutRequests(socketState: SocketState): void {
-    const { counts } = this.options
-    while (this.isPastDeadline(socketState.awaitingLease.oldestArrivalMs)) {
-      socketState.awaitingLease.removeOldest(1)
-      counts[LEADER_WAIT_TIMEOUTS]!++
+  private dropTimedOutRequests({ awaitingLease, socketIndex }: SocketState): void {
+    for (; this.isPastDeadline(awaitingLease.oldestArrivalMs); awaitingLease.removeOldest(1)) {
+      const slot = awaitingLease.slotOfNthOldest(0)
+      this.options.packetHandler.countDropped(awaitingLease.queuedDatagrams, slot, socketIndex, NO_LEADER)
     }
   }
 
@@ -598,10 +590,9 @@ export class WorkerLoop {
       servingState.wakeReplicaThread()
   }
 
-  private reloadSettingsAndCounters(now: number): void {
-    const { counts, packetHandler, sockets } = this.options
-    this.lastSettingsReloadMs = now
-    packetHandler.reloadSettings()
+  private runUpkeep(now: number): void {
+    const { counts, sockets } = this.options
+    this.lastUpkeepMs = now
     this.options.senderFilter?.runUpkeep(now)
     let drops = 0
     let errors = 0

@@ -43,6 +43,7 @@ export type UdpWorkerConfig = {
   readonly changeRingBuffers: FrontEndRingBuffers
   readonly forwardQueue: ForwardQueueBuffers | null
   readonly counters: SharedArrayBuffer
+  readonly requestCounts: SharedArrayBuffer
   readonly topTalkers: SharedArrayBuffer
   /** A shared flag. Once its first word is nonzero, the worker completes its pending requests and exits. */
   readonly stopFlag: SharedArrayBuffer

@@ -4,11 +4,8 @@
 
 import { writeFileSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
-import { createChangeAdmission } from '../../announce/ratelimit/admission.ts'
-import { LonelyPeerIntervals } from '../../announce/ratelimit/lonely-peers.ts'
+import { RequestCounts } from '../../announce/counts.ts'
 import { ForwardQueue } from '../../shard/forward/queue.ts'
-import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
-import { Announcer } from '../../swarm/queries/announce.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
@@ -51,60 +48,41 @@ function createWorkerLoop(
   const counts = counterArrayOver(config.counters)
   const sockets = [...opened]
   if (proxied !== null) {
-    const parts = {
+    const proxy = {
       proxyPortOptions: config.proxied!,
       counts,
       maxResponseBytes: limits.maxResponseBytes,
       now: monotonicMs,
     }
-    const { unicastSocket, multicastSocket } = new ProxiedPort({ socket: proxied, ...parts })
+    const { unicastSocket, multicastSocket } = new ProxiedPort({ socket: proxied, ...proxy })
     sockets.push(unicastSocket, multicastSocket)
   }
-  const admission = createChangeAdmission({
-    store,
-    floodThreshold: limits.floodThreshold,
-    maxPendingChanges: changeRing.slotCount,
-    seed: config.seed | 1,
-  })
-  const senderFilter = new SenderFilter(counts, store, {
-    ...config,
-    rateLimiter: admission?.rateLimiter ?? null,
-    requestTimeoutMs: limits.requestTimeoutMs,
-  })
   const pendingCommits = new PendingCommits(
     changeRing.slotCount,
     changeRing.tail,
     proxied === null ? 0 : PROXY_ROUTE_WORDS,
   )
   const servingState = new SharedReplicaState(config.servingState)
+  const parts = { ...limits, pendingCommits, changeRing, peerRefreshRing, servingState, counts }
   const packetHandler = new PacketHandler({
+    ...parts,
     store,
-    announcer: new Announcer(store, config.seed),
-    connectionIds: new ConnectionIds(store),
-    changeRing,
-    peerRefreshRing,
-    pendingCommits,
-    counts,
-    lonelyPeers: new LonelyPeerIntervals(servingState, config.seed),
-    seed: ~config.seed,
-    maxResponseBytes: limits.maxResponseBytes,
-    requestTimeoutMs: limits.requestTimeoutMs,
-    admission,
+    seed: config.seed,
+    requestCounts: new RequestCounts(config.requestCounts),
     forwarded: createForwardedRequests(config, store, pendingCommits),
   })
+  const senderFilter = new SenderFilter(counts, store, {
+    ...config,
+    rateLimiter: packetHandler.pipeline.admission?.rateLimiter ?? null,
+    requestTimeoutMs: limits.requestTimeoutMs,
+  })
   return new WorkerLoop({
+    ...parts,
     sockets,
     packetHandler,
-    pendingCommits,
-    changeRing,
-    peerRefreshRing,
     commitResultRing,
-    servingState,
-    counts,
     coalescer,
     senderFilter,
-    requestTimeoutMs: limits.requestTimeoutMs,
-    maxAwaitingLeader: limits.maxAwaitingLeader,
     now: monotonicMs,
   })
 }

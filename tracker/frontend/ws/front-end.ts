@@ -4,6 +4,7 @@
 import type { Duplex } from 'node:stream'
 import type { MessagePort } from 'node:worker_threads'
 import { MAX_WEB_MESSAGE_BYTES } from '@skep/wire/tracker/web-tracker.ts'
+import type { RequestCounts } from '../../announce/counts.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -49,6 +50,7 @@ export type WebFrontEnd = {
    */
   upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: AddressWorkBudget): void
   counters(): Record<string, number>
+  readonly requestCounts: RequestCounts
   /** Closes all clients and removes their peers from the cluster. */
   stop(): Promise<void>
 }
@@ -127,6 +129,7 @@ class FrontEnd implements WebFrontEnd {
         this.tracker.handleRequest(client, request, monotonicMs(), arrivedAtMs)
         this.scheduleChangeFlush()
       },
+      reject: (client, request, outcome) => this.tracker.reject(client, request, outcome),
       onClientClosed: (client) => this.tracker.onClientClosed(client),
     })
   }
@@ -158,9 +161,13 @@ class FrontEnd implements WebFrontEnd {
   }
 
   private readonly respondAfterCommits = (): boolean => {
-    const needsRetry = this.tracker.respondAfterCommits()
+    const needsRetry = this.tracker.respondAfterCommits(monotonicMs())
     this.scheduleChangeFlush()
     return needsRetry
+  }
+
+  get requestCounts(): RequestCounts {
+    return this.tracker.pipeline.requestCounts
   }
 
   counters(): Record<string, number> {

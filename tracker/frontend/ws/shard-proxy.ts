@@ -5,8 +5,9 @@
 // A migration does not copy browser peers. The replica that holds the socket announces them again, at the new
 // owner. It does the same if a channel is lost.
 
-import { failureReply, scrapeReply, type WebRequest } from '@skep/wire/tracker/web-tracker.ts'
+import type { WebRequest } from '@skep/wire/tracker/web-tracker.ts'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
+import * as outcomes from '../../announce/outcomes.ts'
 import type { ShardClient, SwarmCounts } from '../../shard/forward/client.ts'
 import { type Channel, decodeJson, encodeJson } from '../../shard/transport/channels.ts'
 import type { WebCounts } from './connection/counters.ts'
@@ -16,7 +17,6 @@ import {
   MAX_TORRENTS_PER_CLIENT,
   type WebPeer,
 } from './connection/peer-registry.ts'
-import { SHARD_UNAVAILABLE } from './failure-messages.ts'
 import { NO_OFFERS, offersOf, WaitingOfferSizeBudget } from './offers.ts'
 
 const SERVICE = 'websocket-client'
@@ -27,24 +27,45 @@ const MAX_PARKED_PER_CLIENT = 256
 const MAX_REGISTRATIONS_PER_CHECK = 200
 /** Delay before a client's peers are announced again after its channel was lost. */
 const RECONNECT_DELAY_MS = 1000
+/** Upper bound on how fast the monotonic clocks of two replicas drift apart, as a fraction. */
+const MAX_CLOCK_DRIFT = 0.001
+/** The failures after which a peer is announced again, because they say nothing about the peer. */
+const UNREACHED_OUTCOMES = [
+  outcomes.NO_LEADER,
+  outcomes.SHARD_UNAVAILABLE,
+  outcomes.EXPIRED,
+  outcomes.SHUTTING_DOWN,
+]
 
 type TorrentRequest = Exclude<WebRequest, { kind: 'scrape' }>
 type Announce = Extract<WebRequest, { kind: 'announce' }>
 
 /** The first message on a channel. */
 type ClientDescription = { readonly v6: boolean; readonly words: number[]; readonly passkey: string | null }
-/** A message toward the owning shard. `ageMs` is the time since the client's message arrived. */
-type ProxiedRequest = { readonly request: TorrentRequest; readonly ageMs: number }
 /**
- * A message back: text for the client, a request that was not served, or the key of a peer that has moved.
+ * A message toward the owning shard. Both times are on the sender's monotonic clock: when the client's
+ * message arrived, and when it was passed on.
  */
+type ProxiedRequest = {
+  readonly request: TorrentRequest
+  readonly arrivedAtMs: number
+  readonly sentAtMs: number
+}
+/** A message back: text for the client, an announce's outcome, an unserved request, or a moved peer's key. */
 type ProxiedResponse =
   | { readonly text: string }
-  | { readonly moved: ProxiedRequest }
+  | { readonly key: string; readonly outcome: number }
+  | { readonly moved: TorrentRequest; readonly ageMs: number }
   | { readonly movedPeer: string }
 
-/** A client's peer in another shard. `shard` is null while the peer waits to be announced again. */
-type RemotePeer = { readonly announce: Announce; shard: number | null }
+/** A client's peer in another shard. */
+type RemotePeer = {
+  readonly announce: Announce
+  /** Null while the peer waits to be announced again. */
+  shard: number | null
+  /** When the announce arrived, as long as no shard has stored the peer. It is dropped once that expires. */
+  unconfirmedSinceMs: number | null
+}
 
 class ProxiedClient {
   readonly channelsByShard = new Map<number, Channel>()
@@ -60,11 +81,30 @@ class RemoteClient implements Client {
   readonly credential = new PresentedCredential()
   readonly announcedPeers = new Set<WebPeer>()
   readonly channel: Channel
+  /** This replica's clock minus that of the client's replica, in milliseconds modulo 2^32. */
+  private clockOffsetMs: number
+  private lastMessageMs: number
 
-  constructor(channel: Channel, { v6, words, passkey }: ClientDescription) {
+  constructor(
+    channel: Channel,
+    { v6, words, passkey }: ClientDescription,
+    clockOffsetMs: number,
+    nowMs: number,
+  ) {
     this.channel = channel
+    this.clockOffsetMs = clockOffsetMs
+    this.lastMessageMs = nowMs
     this.from = { v6, words: Int32Array.from(words) }
     if (passkey !== null) this.credential.parsePasskeyText(passkey, 0, passkey.length)
+  }
+
+  /** Returns how long a message was in transit. That includes the time for which this replica was paused. */
+  transitMsOf(sentAtMs: number, nowMs: number): number {
+    this.clockOffsetMs += (nowMs - this.lastMessageMs) * MAX_CLOCK_DRIFT
+    this.lastMessageMs = nowMs
+    const transitMs = (nowMs - sentAtMs - this.clockOffsetMs) | 0
+    this.clockOffsetMs += Math.min(0, transitMs)
+    return Math.max(0, transitMs)
   }
 
   send(text: string): boolean {
@@ -82,8 +122,9 @@ export type ShardProxyOptions = {
   readonly counts: WebCounts
   readonly requestTimeoutMs: number
   readonly now: () => number
-  /** Passes a request to this replica's tracker, which calls `tryProxy` first. */
+  /** Passes a request to this replica's tracker. */
   readonly handleRequest: (client: Client, request: WebRequest, arrivedAtMs: number) => void
+  readonly reject: (client: Client, request: WebRequest, outcome: number) => void
   readonly onClientClosed: (client: Client) => void
 }
 
@@ -103,11 +144,9 @@ export class ShardProxy {
 
   constructor(options: ShardProxyOptions) {
     this.options = options
-    options.shards.channels.listen(SERVICE, (channel) => this.acceptRemoteClient(channel))
-  }
-
-  get isSharded(): boolean {
-    return this.options.shards.queue.routes.isSharded
+    options.shards.channels.listen(SERVICE, (channel, { clockOffsetMs = 0 }) =>
+      this.acceptRemoteClient(channel, clockOffsetMs),
+    )
   }
 
   get routesVersion(): number {
@@ -116,37 +155,40 @@ export class ShardProxy {
 
   /** True if this shard serves the torrent. `key` begins with its 20-character info_hash. */
   serves(key: string): boolean {
-    return !this.isSharded || this.options.shards.queue.servesTorrent(this.wordsOf(key), 0)
-  }
-
-  /** Takes a request unless this shard serves its torrent. Returns false if the caller must serve it. */
-  tryProxy(client: Client, request: TorrentRequest, arrivedAtMs: number): boolean {
-    if (!this.isSharded) return false
-    if (!this.options.shards.queue.admitLocalAnnounce(this.wordsOf(request.infoHash), 0)) {
-      this.proxy(client, request, arrivedAtMs)
-      return true
-    }
-    if (request.kind === 'announce') this.forgetPeer(client, keyOf(request))
-    return false
+    return this.options.shards.queue.servesTorrent(this.wordsOf(key), 0)
   }
 
   /**
    * Routes a request that this shard cannot serve now. A remote client's request goes back to its replica.
    */
   proxy(client: Client, request: TorrentRequest, arrivedAtMs: number): void {
-    const { shards, counts, now } = this.options
-    const proxied: ProxiedRequest = { request, ageMs: now() - arrivedAtMs }
-    if (client instanceof RemoteClient) return void client.respond({ moved: proxied })
+    const { shards, counts, now, reject } = this.options
+    if (client instanceof RemoteClient)
+      return void client.respond({ moved: request, ageMs: now() - arrivedAtMs })
     const shard = shards.ownerOf(this.wordsOf(request.infoHash))
-    if (request.kind === 'announce' && !this.rememberPeer(client, request, shard)) {
-      counts.refusedPeerLimit++
-      client.send(
-        failureReply('too many WebTorrent peers on this replica or connection', 'announce', request.infoHash),
-      )
-    } else if (shard === shards.queue.routes.localShard) this.park(client, proxied)
-    else {
-      counts.forwarded++
-      this.channelOf(client, shard).send(encodeJson(proxied))
+    if (request.kind === 'announce') {
+      const isConfirmed = this.peerOf(client, keyOf(request))?.unconfirmedSinceMs === null
+      if (!this.rememberPeer(client, request, shard, isConfirmed ? null : arrivedAtMs))
+        return void reject(client, request, outcomes.PEER_LIMIT)
+    }
+    if (shard === shards.queue.routes.localShard) return void this.park(client, request, arrivedAtMs)
+    counts.forwarded++
+    this.channelOf(client, shard).send(
+      encodeJson({ request, arrivedAtMs, sentAtMs: now() } satisfies ProxiedRequest),
+    )
+  }
+
+  /** Records the outcome of an announce other than `stopped`, at the replica that holds the socket. */
+  onPeerOutcome(client: Client, key: string, outcome: number): void {
+    if (client instanceof RemoteClient) return void client.respond({ key, outcome })
+    const peer = this.peerOf(client, key)
+    if (peer === undefined) return
+    if (outcomes.isSuccess(outcome)) peer.unconfirmedSinceMs = null
+    else if (peer.unconfirmedSinceMs !== null || !outcomes.isTemporaryFailure(outcome))
+      this.forgetPeer(client, key)
+    else if (UNREACHED_OUTCOMES.includes(outcome)) {
+      this.stateOf(client).registerAtMs = this.options.now() + RECONNECT_DELAY_MS
+      this.markPeerMoved(client, key, peer.shard)
     }
   }
 
@@ -160,35 +202,22 @@ export class ShardProxy {
           client,
           { kind: 'announce', ...ids, ...announcedState, event: 'none', offers: NO_OFFERS },
           null,
+          null,
         )
         this.unregisteredClients.add(client)
       }
   }
 
-  /** Responds to a scrape. Torrents of unavailable shards are left out. */
-  async scrape(
-    client: Client,
-    infoHashes: readonly string[],
-    credentialNumber: number,
-    intervalSeconds: number,
-  ): Promise<void> {
+  /** Resolves with the counts of the info_hashes in `words`, which are null for an unavailable shard. */
+  scrape({ from }: Client, words: Int32Array, credentialNumber: number): Promise<(SwarmCounts | null)[]> {
     const { shards, counts, now } = this.options
-    const words = new Int32Array(infoHashes.length * 5)
-    Buffer.from(words.buffer).write(infoHashes.join(''), 'latin1')
     counts.forwarded++
-    const files = new Map<string, SwarmCounts>()
-    const sender = { address: client.from, credentialNumber }
-    for (const [i, swarm] of (await shards.scrape(words, infoHashes.length, sender, now())).entries())
-      if (swarm !== null) files.set(infoHashes[i]!, swarm)
-    counts[files.size === 0 ? 'forwardFailed' : 'responses']++
-    client.send(
-      files.size === 0 ? failureReply(SHARD_UNAVAILABLE, 'scrape', '') : scrapeReply(files, intervalSeconds),
-    )
+    return shards.scrape(words, words.length / 5, { address: from, credentialNumber }, now())
   }
 
   /** Retries the parked requests and announces moved peers again. Call several times per second. */
   runPeriodicChecks(nowMs: number): void {
-    const { handleRequest, requestTimeoutMs } = this.options
+    const { handleRequest, reject, requestTimeoutMs } = this.options
     for (const { client, request, arrivedAtMs } of this.parkedRequests.splice(0)) {
       const state = this.proxiedClients.get(client)
       this.parkedOfferBudget.release(offersOf(request))
@@ -198,7 +227,7 @@ export class ShardProxy {
       // The client has announced again since, and the newer announce decides whether the peer exists.
       if (request.kind === 'announce' && (request.event === 'stopped') === (peer !== undefined)) continue
       if (nowMs - arrivedAtMs <= requestTimeoutMs) handleRequest(client, request, arrivedAtMs)
-      else this.rejectUnavailable(client, request)
+      else reject(client, request, outcomes.SHARD_UNAVAILABLE)
     }
     this.registerMovedPeers(nowMs)
   }
@@ -208,10 +237,10 @@ export class ShardProxy {
     for (const client of [...this.unregisteredClients]) {
       const state = this.proxiedClients.get(client)
       if (state !== undefined && nowMs < state.registerAtMs) continue
-      for (const { announce, shard } of [...(state?.peersByKey.values() ?? [])]) {
+      for (const { announce, shard, unconfirmedSinceMs } of [...(state?.peersByKey.values() ?? [])]) {
         if (shard !== null) continue
         if (budget-- === 0) return
-        this.options.handleRequest(client, announce, nowMs)
+        this.options.handleRequest(client, announce, unconfirmedSinceMs ?? nowMs)
       }
       if (state === undefined || nowMs >= state.registerAtMs) this.unregisteredClients.delete(client)
     }
@@ -233,17 +262,19 @@ export class ShardProxy {
     }
   }
 
-  private acceptRemoteClient(channel: Channel): void {
+  private acceptRemoteClient(channel: Channel, clockOffsetMs: number): void {
+    const { now, handleRequest } = this.options
     let client: RemoteClient | null = null
     channel.receive({
       onMessage: (message) => {
         if (client === null) {
-          client = new RemoteClient(channel, decodeJson(message))
+          client = new RemoteClient(channel, decodeJson(message), clockOffsetMs, now())
           this.remoteClients.add(client)
           return
         }
-        const { request, ageMs } = decodeJson<ProxiedRequest>(message)
-        this.options.handleRequest(client, request, this.options.now() - ageMs)
+        const { request, arrivedAtMs, sentAtMs } = decodeJson<ProxiedRequest>(message)
+        const nowMs = now()
+        handleRequest(client, request, nowMs - client.transitMsOf(sentAtMs, nowMs) - (sentAtMs - arrivedAtMs))
       },
       onClose: () => client !== null && this.onRemoteClientClosed(client),
     })
@@ -276,56 +307,59 @@ export class ShardProxy {
 
   private receiveResponse(client: Client, shard: number, response: ProxiedResponse): void {
     if ('text' in response) client.send(response.text)
-    else if ('moved' in response) this.park(client, response.moved)
+    else if ('outcome' in response) this.onPeerOutcome(client, response.key, response.outcome)
+    else if ('moved' in response) this.park(client, response.moved, this.options.now() - response.ageMs)
     else this.markPeerMoved(client, response.movedPeer, shard)
   }
 
-  private markPeerMoved(client: Client, key: string, from: number): void {
-    const peer = this.proxiedClients.get(client)?.peersByKey.get(key)
+  private markPeerMoved(client: Client, key: string, from: number | null): void {
+    const peer = this.peerOf(client, key)
     if (peer?.shard !== from) return
     peer.shard = null
     this.unregisteredClients.add(client)
   }
 
-  private park(client: Client, { request, ageMs }: ProxiedRequest): void {
+  private park(client: Client, request: TorrentRequest, arrivedAtMs: number): void {
     const state = this.stateOf(client)
     const hasRoom =
       this.parkedRequests.length < MAX_PARKED_REQUESTS && state.parkedCount < MAX_PARKED_PER_CLIENT
     if (!hasRoom || !this.parkedOfferBudget.tryReserve(offersOf(request)))
-      return void this.rejectUnavailable(client, request)
+      return void this.options.reject(client, request, outcomes.SHARD_UNAVAILABLE)
     state.parkedCount++
-    this.parkedRequests.push({ client, request, arrivedAtMs: this.options.now() - ageMs })
-  }
-
-  /** Sends a failure response. A peer stays remembered, and is announced again later. */
-  private rejectUnavailable(client: Client, request: TorrentRequest): void {
-    const state = this.stateOf(client)
-    const shard = state.peersByKey.get(keyOf(request))?.shard ?? null
-    this.options.counts.forwardFailed++
-    client.send(failureReply(SHARD_UNAVAILABLE, 'announce', request.infoHash))
-    if (shard === null || request.kind !== 'announce') return
-    state.registerAtMs = this.options.now() + RECONNECT_DELAY_MS
-    this.markPeerMoved(client, keyOf(request), shard)
+    this.parkedRequests.push({ client, request, arrivedAtMs })
   }
 
   /** Records the peer's latest state. Returns false if a limit on peers is reached. */
-  private rememberPeer(client: Client, announce: Announce, shard: number | null): boolean {
+  private rememberPeer(
+    client: Client,
+    announce: Announce,
+    shard: number | null,
+    unconfirmedSinceMs: number | null,
+  ): boolean {
     const { peersByKey } = this.stateOf(client)
     this.forgetPeer(client, keyOf(announce))
     if (announce.event === 'stopped') return true
     const isFull = peersByKey.size + client.announcedPeers.size >= MAX_TORRENTS_PER_CLIENT
     if (isFull || this.remotePeerCount >= MAX_PEERS_PER_REPLICA) return false
-    peersByKey.set(keyOf(announce), { announce: { ...announce, event: 'none', offers: NO_OFFERS }, shard })
+    peersByKey.set(keyOf(announce), {
+      announce: { ...announce, event: 'none', offers: NO_OFFERS },
+      shard,
+      unconfirmedSinceMs,
+    })
     client.hasRemotePeers = true
     this.remotePeerCount++
     return true
   }
 
-  private forgetPeer(client: Client, key: string): void {
+  forgetPeer(client: Client, key: string): void {
     const peersByKey = this.proxiedClients.get(client)?.peersByKey
     if (peersByKey?.delete(key) !== true) return
     client.hasRemotePeers = peersByKey.size > 0
     this.remotePeerCount--
+  }
+
+  private peerOf(client: Client, key: string): RemotePeer | undefined {
+    return this.proxiedClients.get(client)?.peersByKey.get(key)
   }
 
   private stateOf(client: Client): ProxiedClient {

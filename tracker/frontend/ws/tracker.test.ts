@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { encodePasskey } from '../../announce/auth/passkey.ts'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
+import { announceCount } from '../../announce/counts.case.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
 import { accessListChangeEntry, BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
@@ -84,7 +85,7 @@ class Fixture {
   commitPeerChangesAndRespondToClients(): void {
     this.tracker.pendingChanges.publishToReplicaThread(this.replica.sharedState)
     this.replica.applyQueuedChanges()
-    this.tracker.respondAfterCommits()
+    this.tracker.respondAfterCommits(this.nowMs)
   }
 
   /** Advances cluster time and runs the front end's periodic tasks. */
@@ -326,10 +327,13 @@ test('at the 32 MiB limit on buffered offers, drops further offers, or rejects t
   assert(clients.every((client) => client.takeReceived()[0]!.action === 'announce'))
   w.replica.sharedState.setState(WAITING_FOR_LEADER_OR_LEASE)
   all()
-  assert.deepEqual([w.tracker.waitingRequestCount, w.counts.waitingFull], [102, 2])
+  assert.deepEqual([w.tracker.waitingRequestCount, announceCount(w.tracker.pipeline, 'no_leader')], [102, 2])
   w.tracker.runPeriodicChecks(w.nowMs + 3001)
   all()
-  assert.deepEqual([w.tracker.waitingRequestCount, w.counts.waitingFull], [102, 4])
+  assert.deepEqual(
+    [w.tracker.waitingRequestCount, announceCount(w.tracker.pipeline, 'no_leader')],
+    [102, 102 + 4],
+  )
 })
 
 test('accounts traffic to a passkey, lowers its peer count when the socket closes, and removes the peer on revocation', (t) => {
@@ -382,14 +386,14 @@ test('rate-limits a flood of peers from one address and serves other addresses',
     // Torrents per socket are limited, so a flood uses many sockets.
     const client = new FakeClient()
     const [reply] = w.announce(client, `f${i}`, {}, String(i % 50).padEnd(20, 'x'))
-    if (String(reply!['failure reason']).startsWith('rate limit exceeded')) refused++
+    if (String(reply!['failure reason']).startsWith('too many announces')) refused++
     if (i % 100 !== 50) continue
     const honest = new FakeClient()
     honest.from = { v6: false, words: Int32Array.of(0x02020208 + i, 0, 0, 0) }
     assert.equal(w.announce(honest, `h${i}`)[0]!['failure reason'], undefined)
   }
   assert.ok(refused > 2000, `${refused} of 4000`)
-  assert.equal(w.counts.refusedFlood, refused)
+  assert.equal(announceCount(w.tracker.pipeline, 'rate_limited'), refused)
   assert.equal(
     w.announce(new FakeClient(), 'f1', { event: 'stopped' }, '1'.padEnd(20, 'x'))[0]!['failure reason'],
     undefined,
@@ -420,7 +424,7 @@ test('does not serve a message whose wait for a leader ended after its deadline'
   w.replica.sharedState.setLeaseUntil(Number.POSITIVE_INFINITY)
   w.nowMs += 60_000
   w.advanceSeconds(1)
-  assert.deepEqual([w.swarmCounts, w.counts.waitingTimedOut], [[0, 0], 1])
+  assert.deepEqual([w.swarmCounts, announceCount(w.tracker.pipeline, 'no_leader')], [[0, 0], 1])
 })
 
 test('a committed announce waits for a replica thread that is preempted while it modifies the swarm', (t) => {
@@ -434,17 +438,17 @@ test('a committed announce waits for a replica thread that is preempted while it
     tracker.pendingChanges.publishToReplicaThread(replica.sharedState)
     replica.applyQueuedChanges()
     toggleSeqlock()
-    for (let i = 0; i < 100; i++) tracker.respondAfterCommits()
+    for (let i = 0; i < 100; i++) tracker.respondAfterCommits(w.nowMs)
     assert.deepEqual(client.received, [])
     return client
   }
   const ann = announceDuringWrite('ann')
   toggleSeqlock()
-  tracker.respondAfterCommits()
+  tracker.respondAfterCommits(w.nowMs)
   assert.equal(ann.received[0]!.incomplete, 1)
 
   const bob = announceDuringWrite('bob')
   tracker.runPeriodicChecks(w.nowMs + 3001)
-  assert.equal(tracker.respondAfterCommits(), false, 'the request timeout ends the retries')
+  assert.equal(tracker.respondAfterCommits(w.nowMs), false, 'the request timeout ends the retries')
   assert.match(String(bob.received[0]!['failure reason']), /in time/)
 })

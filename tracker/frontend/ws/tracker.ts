@@ -1,7 +1,7 @@
-// The WebTorrent tracker protocol: announces, offers, answers and scrapes, from message to response. A change
-// to the swarm table gets its response once it is committed or has failed. Offers go to other peers of the
-// swarm, either on this replica or through a relay to another. This module has no sockets or timers; the
-// front end calls `respondAfterCommits`, `runPeriodicChecks` and `refreshPeers`.
+// The WebTorrent tracker protocol: decodes announces and scrapes, passes them to the announce pipeline, and
+// encodes the outcomes. Offers and answers go to other peers of the swarm, either on this replica or through
+// a relay to another. This module has no sockets or timers; the front end calls `respondAfterCommits`,
+// `runPeriodicChecks` and `refreshPeers`.
 
 import {
   announceReply,
@@ -12,19 +12,16 @@ import {
   scrapeReply,
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
-import {
-  type ChangeAdmission,
-  COMMIT_CHANGE,
-  createChangeAdmission,
-} from '../../announce/ratelimit/admission.ts'
+import { ANNOUNCE_REQUEST, SCRAPE_REQUEST, WEBSOCKET } from '../../announce/counts.ts'
+import * as outcomes from '../../announce/outcomes.ts'
+import { AnnouncePipeline, type PipelineOptions } from '../../announce/pipeline.ts'
+import { AnnounceRequest } from '../../announce/request.ts'
+import type { SwarmCounts } from '../../shard/forward/client.ts'
 import { memberOfOwnerBit } from '../../swarm/peers/socket-owners.ts'
+import { MAX_OFFER_RECIPIENTS, WebAnnouncer, writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import {
-  ANNOUNCE_DENIED,
-  ANNOUNCE_NEEDS_COMMIT,
-  ANNOUNCE_READ_CONFLICT,
-} from '../../swarm/queries/announce.ts'
-import { WebAnnouncer, writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
-import {
+  CHANGE_INFO_HASH_OFFSET,
+  CHANGE_PEER_DETAILS_OFFSET,
   COMPLETED_EVENT_FLAG,
   KIND_PUT_PEER,
   KIND_REMOVE_MEMBER_WEB_PEERS,
@@ -32,12 +29,11 @@ import {
   SEEDER_FLAG,
   STARTED_EVENT_FLAG,
 } from '../../swarm/table/change.ts'
-import type { Store } from '../../swarm/table/store.ts'
-import { APPLIED, MOVED, REFUSED } from '../../threads/outcome.ts'
+import { DeniedNetworks } from '../../swarm/table/networks.ts'
+import { APPLIED } from '../../threads/outcome.ts'
 import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
-import { type SharedReplicaState, STOPPING } from '../../threads/state.ts'
 import type { WebCounts } from './connection/counters.ts'
 import {
   type AnnouncedState,
@@ -47,16 +43,9 @@ import {
   recordWebRtcSignalFrom,
   type WebPeer,
 } from './connection/peer-registry.ts'
-import { CANNOT_STORE, COMMIT_TIMED_OUT, RATE_LIMITED_MESSAGE, REQUEST_EXPIRED } from './failure-messages.ts'
 import { NO_OFFERS, offersOf, WaitingOfferSizeBudget } from './offers.ts'
-import { WebPasskeys } from './passkeys.ts'
 import type { ShardProxy } from './shard-proxy.ts'
 
-/**
- * Maximum announce interval in seconds. It is short because a browser meets other peers only through
- * announces.
- */
-const MAX_ANNOUNCE_INTERVAL_SECONDS = 120
 /** Number of peers that are selected in addition to one per WebRTC offer, because some may be unreachable. */
 const SPARE_OFFER_RECIPIENTS = 4
 /**
@@ -67,9 +56,7 @@ const MAX_QUEUE_SHARE_FOR_REMOVALS = 0.5
 /** Number of `refreshPeers` calls, one per second, that it takes to visit all local peers. */
 const PEER_REFRESH_CYCLE_SECONDS = 16
 
-export type WebTrackerOptions = {
-  readonly store: Store
-  readonly servingState: SharedReplicaState
+export type WebTrackerOptions = Omit<PipelineOptions, 'commitQueue' | 'peerRefreshRing'> & {
   readonly changeRingBuffers: FrontEndRingBuffers
   readonly counts: WebCounts
   readonly registry: PeerRegistry
@@ -79,316 +66,303 @@ export type WebTrackerOptions = {
   readonly localMember: { readonly id: number; readonly incarnation: number }
   /** Sends a message for a peer on another member. Delivery is not guaranteed. */
   readonly sendToReplica: (to: number, body: Uint8Array) => void
-  /** Maximum time that a message waits for a leader or for its commit, in milliseconds. */
-  readonly requestTimeoutMs: number
   /** Maximum number of messages that wait for a leader. */
   readonly maxAwaitingLeader: number
-  readonly seed: number
-  /**
-   * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
-   */
-  readonly floodThreshold?: number
   /** Takes the requests for other shards. If absent, this shard must own every torrent. */
   readonly shardProxy?: ShardProxy | undefined
 }
 
 type Announce = Extract<WebRequest, { kind: 'announce' }>
+type Scrape = Extract<WebRequest, { kind: 'scrape' }>
 /**
  * A disconnected peer to remove from the swarm table. Sometimes only its key (info_hash, peer_id) is known.
  */
 type DepartedPeer = Pick<WebPeer, 'infoHashAndPeerId'> &
   Partial<Pick<WebPeer, 'lastAnnouncingClient' | 'announcedState'>>
-type WaitingRequest = { readonly client: Client; readonly request: WebRequest; readonly sinceMs: number }
-/** A swarm change that waits to be committed. `client` is null if no response is needed. */
+type WaitingRequest = { readonly client: Client; readonly request: WebRequest; readonly arrivedAtMs: number }
+/** A swarm change that waits to be committed. `client` and `request` are null if no response is needed. */
 type PendingPeerChange = PendingCommit & {
   readonly client: Client | null
-  readonly infoHashAndPeerId: string
-  readonly isLeave: boolean
-  /** The client's request without its offers. It is null if there is no client. */
+  /** The client's request without its offers. */
   readonly request: Announce | null
+  /** The key of the peer if the change is a leave, which must be repeated if it fails. */
+  readonly leavingPeer: string | null
   offers: readonly Offer[]
 }
 
+const keyOf = ({ infoHash, peerId }: Announce): string => infoHash + peerId
+const recipientCountFor = (offers: readonly Offer[]): number =>
+  offers.length === 0 ? 0 : Math.min(offers.length + SPARE_OFFER_RECIPIENTS, MAX_OFFER_RECIPIENTS)
+
 export class WebTracker {
+  readonly pipeline: AnnouncePipeline
   readonly pendingChanges: PendingChanges<PendingPeerChange>
   private readonly options: WebTrackerOptions
   private readonly announcer: WebAnnouncer
-  private readonly passkeys: WebPasskeys
   private readonly peerRefreshRing: WordRing
-  private readonly admission: ChangeAdmission | null
   /** Scratch space for the change record of the peer that is being handled. */
   private readonly changeRecord = new Int32Array(WORDS_PER_CHANGE_RECORD)
+  private readonly changeRecordBytes = Buffer.from(this.changeRecord.buffer)
+  private readonly request = new AnnounceRequest(this.changeRecord, new Uint16Array(0), MAX_OFFER_RECIPIENTS)
   private readonly infoHashAndPeerIdBytes = Buffer.alloc(40)
-  private requestsAwaitingLeader: WaitingRequest[] = []
+  private readonly requestsAwaitingLeader: WaitingRequest[] = []
   /** Peers whose sockets have closed and that may still be in the table. */
   private departedPeers: DepartedPeer[] = []
-  private commitsToRetry: number[] = []
+  private readonly commitsToRetry: number[] = []
   private reachableMembers: ReadonlySet<number> = new Set()
   private lastRefreshQueuedMs = Number.NEGATIVE_INFINITY
   private readonly waitingOfferSizeBudget = new WaitingOfferSizeBudget()
   private nowMs = 0
-  private stopping = false
   private checkedRoutesVersion = 0
   private lastLeaseMs = 0
 
   constructor(options: WebTrackerOptions) {
     this.options = options
     this.announcer = new WebAnnouncer(options.store, options.seed, options.localMember)
-    this.passkeys = new WebPasskeys(options.store)
     this.pendingChanges = new PendingChanges<PendingPeerChange>(options.changeRingBuffers)
     this.peerRefreshRing = new WordRing(options.changeRingBuffers.peerRefreshRingBuffer)
-    this.admission = createChangeAdmission({
-      store: options.store,
-      floodThreshold: options.floodThreshold ?? 0,
-      maxPendingChanges: this.pendingChanges.changeRing.slotCount,
-      seed: options.seed,
+    const { announcer, pendingChanges: commitQueue, peerRefreshRing } = this
+    const deniedNetworks = new DeniedNetworks(options.store)
+    this.pipeline = new AnnouncePipeline({
+      ...options,
+      announcer,
+      commitQueue,
+      peerRefreshRing,
+      deniedNetworks,
     })
+    this.request.addressAt = 0
   }
 
   get waitingRequestCount(): number {
     return this.requestsAwaitingLeader.length
   }
 
-  /** Handles a message. It is rejected if `arrivedAtMs` is more than `requestTimeoutMs` ago. */
   handleMessage(client: Client, text: string, nowMs: number, arrivedAtMs = nowMs): void {
     const { counts } = this.options
-    this.nowMs = nowMs
     counts.messages++
     const request = readWebRequest(text)
     if (request.kind === 'error') {
-      counts.refusedMessages++
+      this.count(request.action === 'scrape' ? SCRAPE_REQUEST : ANNOUNCE_REQUEST, outcomes.INVALID)
       client.send(failureReply(request.reason, request.action, request.infoHash))
       return
     }
-    if (request.kind === 'announce') counts.announces++
-    else if (request.kind === 'scrape') counts.scrapes++
-    else counts.answers++
+    if (request.kind === 'answer') counts.answers++
+    counts.offers += offersOf(request).length
     this.handleRequest(client, request, nowMs, arrivedAtMs)
   }
 
   /** Handles a parsed message, which may come from a client of another shard's replica. */
   handleRequest(client: Client, request: WebRequest, nowMs: number, arrivedAtMs: number): void {
-    const { servingState, counts, maxAwaitingLeader, shardProxy } = this.options
-    this.nowMs = nowMs
-    this.handOverMovedPeers()
-    if (this.stopping || servingState.state === STOPPING)
-      this.sendFailure(client, request, 'tracker is stopping')
-    else if (nowMs - arrivedAtMs > this.options.requestTimeoutMs) {
-      counts.expired++
-      this.rejectUnservedRequest(client, request, REQUEST_EXPIRED)
-    } else if (request.kind !== 'scrape' && shardProxy?.tryProxy(client, request, arrivedAtMs) === true)
-      return
-    else if (
-      servingState.canServeReads(nowMs) ||
-      (request.kind === 'scrape' && shardProxy?.isSharded === true)
-    )
-      this.serveRequest(client, request, nowMs)
+    const { counts, maxAwaitingLeader, shardProxy } = this.options
+    this.beginBatch(nowMs)
+    this.setClient(client, arrivedAtMs)
+    const result =
+      request.kind === 'announce' ? this.announce(client, request) : this.scrapeOrAnswer(client, request)
+    if (result === null) return
+    if (outcomes.isOutcome(result)) this.reject(client, request, result)
+    // Unlike other requests, a browser's cannot be passed to another replica of this shard.
+    else if (request.kind !== 'scrape' && shardProxy?.serves(request.infoHash) === false)
+      shardProxy.proxy(client, request, arrivedAtMs)
     else if (
       this.requestsAwaitingLeader.length >= maxAwaitingLeader ||
       !this.waitingOfferSizeBudget.tryReserve(offersOf(request))
-    ) {
-      counts.waitingFull++
-      this.rejectUnservedRequest(client, request, 'tracker has no leader now')
-    } else {
-      counts.waited++
-      this.requestsAwaitingLeader.push({ client, request, sinceMs: arrivedAtMs })
-    }
-  }
-
-  /**
-   * Sends a failure response. After a `stopped`, the peer is handled as if its socket had closed. It would
-   * otherwise be refreshed for as long as the socket stays open.
-   */
-  private rejectUnservedRequest(client: Client, request: WebRequest, reason: string): void {
-    const { registry } = this.options
-    if (request.kind === 'announce' && request.event === 'stopped') {
-      const peer = registry.get(request.infoHash + request.peerId)
-      if (peer !== undefined && registry.unregister(peer, client)) this.departedPeers.push(peer)
-    }
-    this.sendFailure(client, request, reason)
-  }
-
-  private serveRequest(client: Client, request: WebRequest, nowMs: number): void {
-    const infoHashes = request.kind === 'scrape' ? request.infoHashes : [request.infoHash]
-    const rejection = this.passkeys.rejectionReason(client.credential, infoHashes)
-    if (rejection !== '') {
-      this.unregisterUnauthorizedPeer(
-        client,
-        request.kind === 'announce' ? request.infoHash + request.peerId : '',
-      )
-      this.sendFailure(client, request, rejection)
-    } else if (request.kind === 'announce') this.announce(client, request, nowMs)
-    else if (request.kind === 'scrape') this.scrape(client, request.infoHashes)
-    else {
-      const { infoHash, peerId, to, offer } = request
-      this.deliverAnswer(infoHash + to, peerId, encodeForwardedSignal('answer', infoHash, peerId, offer))
-    }
-  }
-
-  /**
-   * Counts an authentication failure and unregisters the client's peer, whose passkey may have been revoked.
-   */
-  private unregisterUnauthorizedPeer(client: Client, key: string): void {
-    const { counts, registry } = this.options
-    counts.refusedPasskey++
-    const peer = registry.get(key)
-    if (peer !== undefined && registry.unregister(peer, client)) this.departedPeers.push(peer)
-  }
-
-  private scrape(client: Client, infoHashes: readonly string[]): void {
-    const { announcer, changeRecord, infoHashAndPeerIdBytes } = this
-    const { shardProxy } = this.options
-    if (shardProxy?.isSharded === true)
-      return void shardProxy.scrape(
-        client,
-        infoHashes,
-        this.passkeys.admittedCredentialNumber,
-        this.intervalSeconds,
-      )
-    const files = new Map<string, { seeders: number; leechers: number; completed: number }>()
-    for (const infoHash of infoHashes) {
-      infoHashAndPeerIdBytes.write(infoHash, 0, 'latin1')
-      new Uint8Array(changeRecord.buffer).set(infoHashAndPeerIdBytes.subarray(0, 20))
-      announcer.scrape(changeRecord, 0)
-      const { seeders, leechers, completed } = announcer
-      files.set(infoHash, { seeders, leechers, completed })
-    }
-    this.options.counts.responses++
-    client.send(scrapeReply(files, this.intervalSeconds))
-  }
-
-  private announce(client: Client, request: Announce, nowMs: number): void {
-    const { registry, counts } = this.options
-    const { infoHash, peerId, event, seeder, offers } = request
-    const key = infoHash + peerId
-    counts.offers += offers.length
-    if (event === 'stopped') {
-      const peer = registry.get(key)
-      // A stopped peer stays in the swarm if it has another WebSocket connection.
-      const hasOtherConnection = peer !== undefined && !registry.unregister(peer, client)
-      this.writeChangeRecord(KIND_REMOVE_PEER, seeder ? SEEDER_FLAG : 0, key, request)
-      if (!hasOtherConnection) this.queueChangeForCommit(client, key, true, request, nowMs)
-      else if (this.announcer.buildWebResponse(this.changeRecord, 0, 0))
-        this.respondAndForwardOffers(client, key, NO_OFFERS)
-      return
-    }
-    const flags = event === 'completed' ? COMPLETED_EVENT_FLAG : event === 'started' ? STARTED_EVENT_FLAG : 0
-    this.writeChangeRecord(KIND_PUT_PEER, flags | (seeder ? SEEDER_FLAG : 0), key, request)
-    const decision = this.announcer.announceWeb(
-      this.changeRecord,
-      offers.length === 0 ? 0 : offers.length + SPARE_OFFER_RECIPIENTS,
     )
-    if (decision === ANNOUNCE_DENIED) {
-      this.rejectDeniedTorrent(client, request)
-      return
+      this.reject(client, request, outcomes.NO_LEADER)
+    else {
+      counts.waited++
+      this.requestsAwaitingLeader.push({ client, request, arrivedAtMs })
     }
-    const changes = decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT
-    if (changes && !this.isChangeAdmitted(client, nowMs)) {
-      counts.refusedFlood++
-      this.sendFailure(client, request, RATE_LIMITED_MESSAGE)
-      return
+  }
+
+  private beginBatch(nowMs: number): void {
+    this.nowMs = nowMs
+    this.pipeline.beginBatch(nowMs)
+    this.handOverMovedPeers()
+  }
+
+  private setClient({ from, credential }: Client, arrivedAtMs: number): void {
+    const { request } = this
+    request.address = from.words
+    request.isIpv6 = from.v6
+    request.credential = credential
+    request.arrivedMs = arrivedAtMs
+  }
+
+  /** Returns null if the announce is done or waits for its commit, and otherwise a failure or a step. */
+  private announce(client: Client, announce: Announce): number | null {
+    const { pipeline, request, options } = this
+    const { registry, shardProxy } = options
+    const { event, offers } = announce
+    const key = keyOf(announce)
+    const isLeave = event === 'stopped'
+    const flags = event === 'completed' ? COMPLETED_EVENT_FLAG : event === 'started' ? STARTED_EVENT_FLAG : 0
+    this.writeChangeRecord(isLeave ? KIND_REMOVE_PEER : KIND_PUT_PEER, flags, key, announce)
+    request.words = this.changeRecord
+    request.at = 0
+    request.numwant = recipientCountFor(offers)
+    if (shardProxy?.serves(key) === true) shardProxy.forgetPeer(client, key)
+
+    let result = pipeline.announce(request)
+    if (result !== outcomes.SERVED && result !== outcomes.AWAIT_COMMIT) return result
+    const peer = registry.get(key)
+    if (!isLeave && !registry.register(key, client, announce)) return outcomes.PEER_LIMIT
+    // A stopped peer stays in the swarm if it has another WebSocket connection.
+    if (isLeave && peer !== undefined && !registry.unregister(peer, client))
+      result = pipeline.serveWithoutChange(request, outcomes.SERVED)
+    if (result === outcomes.AWAIT_COMMIT) this.queueChangeForCommit(client, announce, isLeave ? key : null)
+    else if (result === outcomes.SERVED) this.respondAndForwardOffers(client, announce, offers, result)
+    else return result
+    return null
+  }
+
+  /** Returns like `announce`. */
+  private scrapeOrAnswer(client: Client, request: Exclude<WebRequest, Announce>): number | null {
+    const { pipeline, announcer } = this
+    const { shardProxy } = this.options
+    const infoHashes = request.kind === 'scrape' ? request.infoHashes : [request.infoHash]
+    const words = new Int32Array(infoHashes.length * 5)
+    Buffer.from(words.buffer).write(infoHashes.join(''), 'latin1')
+    const result = pipeline.admit(this.request, words, 0, infoHashes.length)
+    if (result !== outcomes.ADMITTED) return result
+    if (request.kind === 'answer') {
+      const { infoHash, peerId, to, offer } = request
+      if (!pipeline.hasLease || !pipeline.routes.servesInfoHash(words, 0)) return outcomes.FORWARD
+      this.deliverAnswer(infoHash + to, peerId, encodeForwardedSignal('answer', infoHash, peerId, offer))
+    } else if (shardProxy !== undefined && pipeline.routes.isSharded)
+      void shardProxy
+        .scrape(client, words, pipeline.credentialNumber)
+        .then((swarms) => this.respondToScrape(client, request, swarms))
+    else {
+      const swarms = infoHashes.map((_, i) => {
+        announcer.scrape(words, i * 5)
+        return { seeders: announcer.seeders, leechers: announcer.leechers, completed: announcer.completed }
+      })
+      this.respondToScrape(client, request, swarms)
     }
-    if (!registry.register(key, client, request)) {
-      counts.refusedPeerLimit++
-      this.sendFailure(client, request, 'too many WebTorrent peers on this replica or connection')
-      return
-    }
-    if (changes) this.queueChangeForCommit(client, key, false, request, nowMs)
-    else this.respondAndForwardOffers(client, key, offers)
+    return null
+  }
+
+  /** The torrents of unavailable shards have null counts, and are left out. */
+  private respondToScrape(client: Client, scrape: Scrape, swarms: readonly (SwarmCounts | null)[]): void {
+    const files = new Map<string, SwarmCounts>()
+    for (const [i, swarm] of swarms.entries()) if (swarm !== null) files.set(scrape.infoHashes[i]!, swarm)
+    if (files.size === 0 && swarms.length > 0)
+      return void this.reject(client, scrape, outcomes.SHARD_UNAVAILABLE)
+    this.options.counts.responses++
+    this.count(SCRAPE_REQUEST, outcomes.SERVED)
+    client.send(scrapeReply(files, this.pipeline.webIntervalSeconds))
   }
 
   /**
-   * True if the rate limit admits the current change record. A browser is never told that a change was stored
-   * when it was not, so a join that UDP would shed gets a failure response.
+   * Sends a failure response. After a `stopped` or a permanent failure, the peer is handled as if its socket
+   * had closed. It would otherwise be refreshed for as long as the socket stays open.
    */
-  private isChangeAdmitted({ from: { v6, words } }: Client, nowMs: number): boolean {
-    const { admission } = this
-    if (admission === null) return true
-    admission.beginBatch(nowMs, this.pendingChanges.usedSlotCount)
-    return admission.decide(this.changeRecord, 0, words[0]!, words[1]!, v6) === COMMIT_CHANGE
+  reject(client: Client, request: WebRequest, outcome: number): void {
+    const { registry } = this.options
+    const reason = this.pipeline.failureMessage(this.request, outcome)
+    if (request.kind === 'scrape') {
+      this.count(SCRAPE_REQUEST, outcome)
+      client.send(failureReply(reason, 'scrape', ''))
+    } else if (request.kind === 'answer') client.send(failureReply(reason, 'announce', request.infoHash))
+    else {
+      const peer = registry.get(keyOf(request))
+      const departs = request.event === 'stopped' || !outcomes.isTemporaryFailure(outcome)
+      if (departs && peer !== undefined && registry.unregister(peer, client)) this.departedPeers.push(peer)
+      this.respondToAnnounce(client, request, outcome, failureReply(reason, 'announce', request.infoHash))
+    }
   }
 
-  private rejectDeniedTorrent(client: Client, request: Announce): void {
-    const { registry, counts } = this.options
-    counts.refusedAccess++
-    const peer = registry.get(request.infoHash + request.peerId)
-    if (peer !== undefined) registry.removePeer(peer)
-    this.sendFailure(client, request, 'unregistered torrent')
+  private respondToAnnounce(client: Client, announce: Announce, outcome: number, text: string): void {
+    this.count(ANNOUNCE_REQUEST, outcome)
+    client.send(text)
+    if (announce.event !== 'stopped') this.options.shardProxy?.onPeerOutcome(client, keyOf(announce), outcome)
   }
 
-  /**
-   * Writes a peer's change record. If `state` is given, its totals are accounted to the most recently
-   * authenticated passkey.
-   */
+  private count(kind: number, outcome: number): void {
+    this.pipeline.requestCounts.add(kind, WEBSOCKET, outcome)
+  }
+
+  /** Writes a peer's change record, with its seeder flag and transfer totals if `state` is given. */
   private writeChangeRecord(
     kind: typeof KIND_PUT_PEER | typeof KIND_REMOVE_PEER,
     flags: number,
     key: string,
-    state: AnnouncedState | null = null,
+    state?: AnnouncedState,
   ): void {
-    const { infoHashAndPeerIdBytes, changeRecord } = this
-    infoHashAndPeerIdBytes.write(key, 0, 'latin1')
+    const { infoHashAndPeerIdBytes: ids, changeRecord, changeRecordBytes } = this
+    ids.write(key, 0, 'latin1')
     writeWebChangeRecord(
       changeRecord,
       kind,
-      flags,
-      infoHashAndPeerIdBytes.subarray(20),
-      infoHashAndPeerIdBytes.subarray(0, 20),
+      flags | (state?.seeder ? SEEDER_FLAG : 0),
+      ids.subarray(20),
+      ids.subarray(0, 20),
     )
-    if (state !== null)
-      this.passkeys.writePasskeyAndPeerDetails(changeRecord, infoHashAndPeerIdBytes.subarray(20), state)
+    if (state === undefined || !this.pipeline.checksCredentials) return
+    changeRecordBytes.writeBigUInt64BE(BigInt(state.downloadedBytes), CHANGE_PEER_DETAILS_OFFSET * 4 + 24)
+    changeRecordBytes.writeBigUInt64BE(BigInt(state.uploadedBytes), CHANGE_PEER_DETAILS_OFFSET * 4 + 40)
   }
 
+  /**
+   * Checks a peer's client as if it had just announced, for a change that this replica makes on its behalf.
+   * Adds the client's passkey to the change record. Returns false if the client is no longer admitted.
+   */
+  private admitOnBehalfOf(client: Client): boolean {
+    const { pipeline, changeRecord } = this
+    this.setClient(client, this.nowMs)
+    if (pipeline.admit(this.request, changeRecord, CHANGE_INFO_HASH_OFFSET, 1) !== outcomes.ADMITTED)
+      return false
+    pipeline.completeRecord(changeRecord, 0)
+    return true
+  }
+
+  /** Queues the current change record. Returns false if the disk or the queue is full. */
   private queueChangeForCommit(
     client: Client | null,
-    infoHashAndPeerId: string,
-    isLeave: boolean,
     request: Announce | null,
-    nowMs: number,
+    leavingPeer: string | null,
   ): boolean {
     const { servingState, counts } = this.options
-    const offers = request === null || isLeave ? NO_OFFERS : request.offers
+    const offers = request === null || leavingPeer !== null ? NO_OFFERS : request.offers
     const change: PendingPeerChange = {
       client,
-      infoHashAndPeerId,
-      isLeave,
       request: request && { ...request, offers: NO_OFFERS },
+      leavingPeer,
       offers,
-      submittedAtMs: nowMs,
+      submittedAtMs: this.nowMs,
       timedOut: false,
     }
-    if (!servingState.diskFull && this.pendingChanges.tryAddChange(this.changeRecord, change)) {
-      counts.pending++
-      // Drop the WebRTC offers if too many are already waiting. The client's next announce brings new ones.
-      if (!this.waitingOfferSizeBudget.tryReserve(offers)) {
-        counts.undelivered += offers.length
-        change.offers = NO_OFFERS
-      }
-      return true
+    if (client === null && servingState.diskFull) return false
+    if (!this.pendingChanges.tryAddChange(this.changeRecord, change)) return false
+    // Drop the WebRTC offers if too many are already waiting. The client's next announce brings new ones.
+    if (!this.waitingOfferSizeBudget.tryReserve(offers)) {
+      counts.undelivered += offers.length
+      change.offers = NO_OFFERS
     }
-    if (client === null) return false
-    if (servingState.diskFull) counts.refusedFullDisk++
-    else counts.pendingFull++
-    this.sendAnnounceFailure(
-      client,
-      infoHashAndPeerId,
-      servingState.diskFull ? CANNOT_STORE : 'tracker is busy',
-    )
-    if (isLeave) this.departedPeers.push({ infoHashAndPeerId })
-    return false
+    return true
   }
 
   /**
    * Sends the announce response, and forwards the client's WebRTC offers to the peers that `announcer` has
    * just selected.
    */
-  private respondAndForwardOffers(client: Client, key: string, offers: readonly Offer[]): void {
+  private respondAndForwardOffers(
+    client: Client,
+    announce: Announce,
+    offers: readonly Offer[],
+    outcome: number,
+  ): void {
+    const { infoHash, peerId } = announce
     this.options.counts.responses++
-    const [infoHash, peerId] = [key.slice(0, 20), key.slice(20)]
-    client.send(announceReply(infoHash, this.announcer, this.intervalSeconds))
+    this.respondToAnnounce(
+      client,
+      announce,
+      outcome,
+      announceReply(infoHash, this.announcer, this.pipeline.intervalSeconds),
+    )
     const { announcer, nowMs } = this
     const { selectedPeerCount, ownerReplicaMasks } = announcer
-    const peer = this.options.registry.get(key)
+    const peer = this.options.registry.get(keyOf(announce))
     const ids = Buffer.from(announcer.selectedPeerIds.subarray(0, selectedPeerCount * 20)).toString('latin1')
     let next = 0
     for (let i = 0; i < selectedPeerCount && next < offers.length; i++) {
@@ -486,22 +460,20 @@ export class WebTracker {
   /**
    * Proposes removing the peers of closed sockets from their swarms, within the limit on pending removals.
    */
-  private proposePeerRemovals(nowMs: number): void {
+  private proposePeerRemovals(): void {
     const { pendingChanges } = this
     const capacity =
-      Math.floor(pendingChanges.changeRing.slotCount * MAX_QUEUE_SHARE_FOR_REMOVALS) -
-      pendingChanges.usedSlotCount
-    if (this.departedPeers.length === 0 || capacity <= 0) return
+      Math.floor(pendingChanges.capacity * MAX_QUEUE_SHARE_FOR_REMOVALS) - pendingChanges.usedSlotCount
+    if (this.departedPeers.length === 0 || capacity <= 0 || !this.pipeline.hasLease) return
     const left: DepartedPeer[] = []
     for (const [i, departed] of this.departedPeers.entries()) {
-      const { infoHashAndPeerId, lastAnnouncingClient, announcedState = null } = departed
+      const { infoHashAndPeerId, lastAnnouncingClient, announcedState } = departed
       if (this.options.shardProxy?.serves(infoHashAndPeerId) === false) continue
       if (i >= capacity) left.push(departed)
       else if (this.options.registry.get(infoHashAndPeerId) === undefined) {
-        if (lastAnnouncingClient !== undefined)
-          this.passkeys.rejectionReason(lastAnnouncingClient.credential, [infoHashAndPeerId.slice(0, 20)])
         this.writeChangeRecord(KIND_REMOVE_PEER, 0, infoHashAndPeerId, announcedState)
-        if (!this.queueChangeForCommit(null, infoHashAndPeerId, true, null, nowMs)) left.push(departed)
+        if (lastAnnouncingClient !== undefined) this.admitOnBehalfOf(lastAnnouncingClient)
+        if (!this.queueChangeForCommit(null, null, infoHashAndPeerId)) left.push(departed)
       }
     }
     this.departedPeers = left
@@ -511,74 +483,35 @@ export class WebTracker {
    * Responds to every announce that has been committed or has failed. Returns true if some must be retried in
    * the next iteration.
    */
-  respondAfterCommits(): boolean {
-    const retries = this.commitsToRetry
-    this.commitsToRetry = []
-    for (const sequence of retries) this.onCommitResult(sequence, APPLIED)
+  respondAfterCommits(nowMs: number): boolean {
+    this.beginBatch(nowMs)
+    for (const sequence of this.commitsToRetry.splice(0)) this.onCommitResult(sequence, APPLIED)
     this.pendingChanges.handleCommitResults(this.onCommitResult)
     return this.commitsToRetry.length > 0
   }
 
-  private readonly onCommitResult = (sequence: number, outcome: number): void => {
-    const change = this.pendingChanges.pendingChangeAt(sequence)
+  private readonly onCommitResult = (sequence: number, commitResult: number): void => {
+    const { pendingChanges, request } = this
+    const change = pendingChanges.pendingChangeAt(sequence)
     if (change === null) return
-    const { client, infoHashAndPeerId, isLeave, timedOut } = change
-    const { counts } = this.options
-    if (outcome !== APPLIED && isLeave) this.departedPeers.push({ infoHashAndPeerId })
-    if (outcome === MOVED) this.proxyPendingAnnounce(change)
-    else if (outcome === APPLIED && client !== null && !client.isClosed && !timedOut) {
-      if (!this.respondAfterCommit(sequence, change, client)) return
-    } else if (client !== null && !timedOut) {
-      if (outcome === REFUSED) counts.refusedFullDisk++
-      else if (outcome !== APPLIED) counts.pendingUnknown++
-      this.sendAnnounceFailure(
-        client,
-        infoHashAndPeerId,
-        outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT,
-      )
-    }
-    this.waitingOfferSizeBudget.release(change.offers)
-    this.pendingChanges.releaseSlot(sequence)
-  }
-
-  /** Routes an announce again, because its torrent has moved to another shard since it arrived. */
-  private proxyPendingAnnounce({
-    client,
-    request,
-    offers,
-    timedOut,
-    submittedAtMs,
-  }: PendingPeerChange): void {
-    if (client !== null && !client.isClosed && !timedOut)
-      this.options.shardProxy?.proxy(client, { ...request!, offers }, submittedAtMs)
-  }
-
-  private respondAfterCommit(sequence: number, change: PendingPeerChange, client: Client): boolean {
-    const { announcer, pendingChanges } = this
-    const { changeRing } = pendingChanges
-    const { offers, infoHashAndPeerId } = change
-    const want = offers.length === 0 ? 0 : offers.length + SPARE_OFFER_RECIPIENTS
-    if (!change.isLeave && announcer.isTorrentDenied(changeRing.words, changeRing.at(sequence))) {
-      this.options.counts.refusedAccess++
-      this.sendAnnounceFailure(client, infoHashAndPeerId, 'unregistered torrent')
-    } else if (announcer.buildWebResponse(changeRing.words, changeRing.at(sequence), want)) {
-      const reason = this.passkeys.rejectionReasonAfterCommit(
-        changeRing.words,
-        changeRing.at(sequence),
-        announcer.isClientInSwarm,
-      )
-      if (this.options.shardProxy?.serves(infoHashAndPeerId) === false) this.proxyPendingAnnounce(change)
-      else if (reason === '') this.respondAndForwardOffers(client, infoHashAndPeerId, offers)
-      else {
-        this.unregisterUnauthorizedPeer(client, infoHashAndPeerId)
-        this.sendAnnounceFailure(client, infoHashAndPeerId, reason)
-      }
-    } else {
+    const { client, request: announce, leavingPeer, offers, submittedAtMs } = change
+    if (commitResult !== APPLIED && leavingPeer !== null)
+      this.departedPeers.push({ infoHashAndPeerId: leavingPeer })
+    if (client !== null && announce !== null && !change.timedOut) {
+      request.words = pendingChanges.changeRing.words
+      request.at = pendingChanges.changeRing.at(sequence)
+      request.numwant = client.isClosed ? 0 : recipientCountFor(offers)
+      request.arrivedMs = submittedAtMs
+      const result = this.pipeline.afterCommit(request, commitResult)
       // The replica thread may be preempted in the middle of a write. The request timeout ends the retries.
-      this.commitsToRetry.push(sequence)
-      return false
+      if (result === outcomes.RETRY_READ) return void this.commitsToRetry.push(sequence)
+      if (result === outcomes.COMMITTED) this.respondAndForwardOffers(client, announce, offers, result)
+      else if (result !== outcomes.FORWARD) this.reject(client, announce, result)
+      else if (!client.isClosed)
+        this.options.shardProxy?.proxy(client, { ...announce, offers }, submittedAtMs)
     }
-    return true
+    this.waitingOfferSizeBudget.release(offers)
+    pendingChanges.releaseSlot(sequence)
   }
 
   /**
@@ -586,38 +519,28 @@ export class WebTracker {
    * long. Call several times per second.
    */
   runPeriodicChecks(nowMs: number): void {
-    this.nowMs = nowMs
-    this.passkeys.reloadCredentials()
-    this.admission?.reloadPeerLimit()
-    const { servingState, counts, requestTimeoutMs, shardProxy } = this.options
-    this.handOverMovedPeers()
+    const { requestTimeoutMs, shardProxy } = this.options
+    this.beginBatch(nowMs)
     shardProxy?.runPeriodicChecks(nowMs)
-    if (servingState.canServeReads(nowMs)) this.lastLeaseMs = nowMs
+    if (this.pipeline.hasLease) this.lastLeaseMs = nowMs
     else if (nowMs - this.lastLeaseMs > requestTimeoutMs)
       shardProxy?.closeRemoteClients('its replica has no leader')
-    while (
-      this.requestsAwaitingLeader[0] !== undefined &&
-      nowMs - this.requestsAwaitingLeader[0].sinceMs > requestTimeoutMs
-    ) {
-      const { client, request } = this.requestsAwaitingLeader.shift()!
-      this.waitingOfferSizeBudget.release(offersOf(request))
-      counts.waitingTimedOut++
-      this.rejectUnservedRequest(client, request, 'tracker has no leader now')
-    }
-    if (this.requestsAwaitingLeader.length > 0 && servingState.canServeReads(nowMs))
-      for (const { client, request, sinceMs } of this.requestsAwaitingLeader.splice(0)) {
-        this.waitingOfferSizeBudget.release(offersOf(request))
-        if (!client.isClosed) this.handleRequest(client, request, nowMs, sinceMs)
-      }
+    this.resumeWaitingRequests()
     this.pendingChanges.abandonTimedOutChanges(nowMs, requestTimeoutMs, (change) => {
-      const { client, infoHashAndPeerId } = change
       this.waitingOfferSizeBudget.release(change.offers)
       change.offers = NO_OFFERS
-      if (client === null) return
-      counts.pendingTimedOut++
-      this.sendAnnounceFailure(client, infoHashAndPeerId, COMMIT_TIMED_OUT)
+      if (change.client !== null) this.reject(change.client, change.request!, outcomes.COMMIT_UNKNOWN)
     })
-    this.proposePeerRemovals(nowMs)
+    this.proposePeerRemovals()
+  }
+
+  private resumeWaitingRequests(): void {
+    const { pipeline, requestsAwaitingLeader: waiting } = this
+    for (const { client, request, arrivedAtMs } of pipeline.takeResumable(waiting)) {
+      this.waitingOfferSizeBudget.release(offersOf(request))
+      if (client.isClosed || pipeline.isExpired(arrivedAtMs)) this.reject(client, request, outcomes.NO_LEADER)
+      else this.handleRequest(client, request, this.nowMs, arrivedAtMs)
+    }
   }
 
   /**
@@ -627,76 +550,47 @@ export class WebTracker {
    */
   refreshPeers(nowMs: number): void {
     const { servingState, registry, store } = this.options
-    if (registry.size === 0 || this.stopping || !servingState.canServeReads(nowMs)) return
+    if (registry.size === 0) return
+    this.beginBatch(nowMs)
+    if (this.pipeline.isStopping || !this.pipeline.hasLease) return
     const refreshAfterMs = store.settings.intervalMaxSeconds * 500
     for (const peer of registry.nextPeersRoundRobin(Math.ceil(registry.size / PEER_REFRESH_CYCLE_SECONDS))) {
-      const { infoHashAndPeerId, announcedState, lastAnnouncingClient } = peer
-      if (
-        this.passkeys.rejectionReason(lastAnnouncingClient.credential, [infoHashAndPeerId.slice(0, 20)]) !==
-        ''
-      ) {
+      this.writeChangeRecord(KIND_PUT_PEER, 0, peer.infoHashAndPeerId, peer.announcedState)
+      if (!this.admitOnBehalfOf(peer.lastAnnouncingClient)) {
         registry.removePeer(peer)
         this.departedPeers.push(peer)
         continue
       }
-      this.writeChangeRecord(
-        KIND_PUT_PEER,
-        announcedState.seeder ? SEEDER_FLAG : 0,
-        infoHashAndPeerId,
-        announcedState,
-      )
       const heartbeatDue = nowMs - this.lastRefreshQueuedMs >= PEER_REFRESH_CYCLE_SECONDS * 500
       const refreshWord = this.announcer.encodeRefreshIfDue(
         this.changeRecord,
         heartbeatDue ? 0 : refreshAfterMs,
       )
-      if (refreshWord === null) this.storeMissingPeerAgain(peer, nowMs)
-      else if (refreshWord !== 0) this.queuePeerExpiryRefresh(refreshWord, nowMs)
+      if (refreshWord === null) this.storeMissingPeerAgain(peer)
+      else if (refreshWord !== 0 && this.pipeline.queuePeerRefresh(refreshWord))
+        this.lastRefreshQueuedMs = nowMs
     }
     this.peerRefreshRing.publishToConsumer()
     servingState.wakeReplicaThread()
   }
 
-  private storeMissingPeerAgain(peer: WebPeer, nowMs: number): void {
+  private storeMissingPeerAgain(peer: WebPeer): void {
     if (this.announcer.isTorrentDenied(this.changeRecord, 0)) this.options.registry.removePeer(peer)
-    else if (this.queueChangeForCommit(null, peer.infoHashAndPeerId, false, null, nowMs))
-      this.options.counts.restored++
-  }
-
-  private queuePeerExpiryRefresh(word: number, nowMs: number): void {
-    if (this.peerRefreshRing.freeWordCount(1) < 1) {
-      this.options.counts.refreshesDropped++
-      return
-    }
-    this.peerRefreshRing.push(word)
-    this.lastRefreshQueuedMs = nowMs
+    else if (this.queueChangeForCommit(null, null, null)) this.options.counts.restored++
   }
 
   /** Rejects new messages from now on, and removes all local peers with a single change. */
   stop(nowMs: number): void {
-    this.stopping = true
-    for (const { client, request } of this.requestsAwaitingLeader.splice(0))
-      this.sendFailure(client, request, 'tracker is stopping')
+    this.pipeline.isStopping = true
+    this.beginBatch(nowMs)
+    this.resumeWaitingRequests()
     const hasPeers = this.options.registry.size > 0
     this.options.shardProxy?.closeRemoteClients('its replica is stopping')
     this.departedPeers = []
     if (!hasPeers) return
     this.changeRecord.fill(0)
     this.changeRecord[0] = KIND_REMOVE_MEMBER_WEB_PEERS
-    this.queueChangeForCommit(null, '', false, null, nowMs)
-  }
-
-  private get intervalSeconds(): number {
-    return Math.min(this.options.servingState.intervalSeconds, MAX_ANNOUNCE_INTERVAL_SECONDS)
-  }
-
-  private sendFailure(client: Client, request: WebRequest, reason: string): void {
-    const infoHash = request.kind === 'scrape' ? '' : request.infoHash
-    client.send(failureReply(reason, request.kind === 'scrape' ? 'scrape' : 'announce', infoHash))
-  }
-
-  private sendAnnounceFailure(client: Client, key: string, reason: string): void {
-    client.send(failureReply(reason, 'announce', key.slice(0, 20)))
+    this.queueChangeForCommit(null, null, null)
   }
 }
 

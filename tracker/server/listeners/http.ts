@@ -110,6 +110,7 @@ export async function openHttp(
     listenerFailure: http.listenerFailure,
     counters: () => http.counters(),
     webSocketCounters: () => web.counters(),
+    requestCounts: [http.requestCounts, web.requestCounts],
     warnings: () => authenticator.warnings(),
     stop: async () => {
       await web.stop()

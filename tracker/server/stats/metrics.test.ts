@@ -6,6 +6,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { PASSKEY_METRICS } from '../../admin/control/passkey-metrics.ts'
 import { CONTROL_COUNTER_HELP, createControlCounters } from '../../admin/control/server.ts'
+import { ANNOUNCE_REQUEST, RequestCounts, RPC, sumRequestCounts } from '../../announce/counts.ts'
+import { OUTCOME_HELP, SHED } from '../../announce/outcomes.ts'
 import { createHttpCounters, HTTP_COUNTER_HELP } from '../../frontend/http/request/counters.ts'
 import { sumCounters, UDP_COUNTER_HELP } from '../../frontend/udp/socket/counters.ts'
 import { createWebCounts, WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
@@ -32,6 +34,9 @@ const SAMPLE_REPLICA_STATS = {
   serving: true,
 } as ReplicaStats
 
+const requestCounts = new RequestCounts()
+requestCounts.add(ANNOUNCE_REQUEST, RPC, SHED)
+
 const readLocalStats = (): LocalStats => ({
   version: '1.2.3',
   announceIntervalSeconds: 1800,
@@ -48,10 +53,11 @@ const readLocalStats = (): LocalStats => ({
     bytesInUse: 65536,
     eventCountsByName: Object.fromEntries(COUNTER_NAMES.map((name) => [name, 1])) as never,
   },
+  requestCounts: sumRequestCounts([requestCounts, requestCounts]),
   udpCounters: { ...sumCounters([]), badConnectionId: 5, pendingNow: 6 },
   httpCounters: {
     ...createHttpCounters(),
-    announces: 7,
+    responses: 7,
     connectionsNow: 8,
     pendingNow: 0,
     waitingNow: 9,
@@ -85,7 +91,9 @@ test('every metric is exported under its name, also on a second scrape', async (
       'skep_info{version="1.2.3"}': 1,
       'skep_peers{family="ipv6"}': 4,
       'skep_udp_events_total{event="bad_connection_id"}': 5,
-      'skep_http_events_total{event="announces"}': 7,
+      'skep_http_events_total{event="responses"}': 7,
+      'skep_announces_total{protocol="rpc",outcome="shed"}': 2,
+      'skep_scrapes_total{protocol="rpc",outcome="shed"}': 0,
       'skep_control_events_total{event="wrong_tokens"}': 2,
       skep_tls_certificate_expiry_seconds: 1_800_000_000,
       skep_tls_certificate_error: 1,
@@ -142,8 +150,8 @@ const GENERATED_LIST_MARKER =
 
 function formatMetricList(): string {
   const rows = METRICS.map(
-    ({ name, kind, labelName, help }) =>
-      `| \`${name}\` | ${kind} | ${labelName ? `\`${labelName}\`` : ''} | ${help} |`,
+    ({ name, kind, labelNames = [], help }) =>
+      `| \`${name}\` | ${kind} | ${labelNames.map((label) => `\`${label}\``).join(', ')} | ${help} |`,
   )
   const passkeys = PASSKEY_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`)
   const events = (
@@ -163,6 +171,9 @@ function formatMetricList(): string {
     '\n### Passkey metrics\n\nAt `/metrics/passkeys` of the control API, with the label `passkey` ([transfer statistics](../operations/private-tracker.md#transfer-statistics)).\n',
     '| metric | kind | meaning |\n| --- | --- | --- |',
     ...passkeys,
+    '\n### Outcomes\n\nValues of the `outcome` label. `protocol` is `udp`, `multicast`, `http`, `rpc` or `websocket`. Each request is counted once, by the replica that received it. A WebSocket announce for another shard is counted by the replica that owns its torrent.\n',
+    '| outcome | the request |\n| --- | --- |',
+    ...Object.entries(OUTCOME_HELP).map(([name, text]) => `| \`${name}\` | ${text} |`),
     ...events('UDP', 'skep_udp_events_total', UDP_COUNTER_HELP),
     ...events('HTTP', 'skep_http_events_total', HTTP_COUNTER_HELP),
     ...events('WebSocket', 'skep_websocket_events_total', WEB_COUNTERS),

@@ -29,11 +29,13 @@ export type Metric = {
   readonly name: string
   readonly kind: MetricKind
   readonly help: string
-  /** Name of the metric's only label, if it has one. */
-  readonly labelName?: string
-  /** Returns the value, or the values by label. Null omits the metric. */
-  readonly read: (values: MetricValues) => number | Readonly<Record<string, number>> | null
+  readonly labelNames?: readonly string[]
+  /** Null omits the metric. */
+  readonly read: (values: MetricValues) => Samples | null
 }
+
+/** A value, or the samples for each value of the next label. */
+type Samples = number | { readonly [labelValue: string]: Samples }
 
 const RAFT_ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
 
@@ -67,12 +69,15 @@ const byProtocol = (
   websocket: webSocketCounters[counterName] ?? 0,
 })
 
-const defineGauge = (name: string, help: string, read: Metric['read'], labelName?: string): Metric =>
-  labelName === undefined
-    ? { name, kind: 'gauge', help, read }
-    : { name, kind: 'gauge', help, read, labelName }
-const defineCounter = (name: string, help: string, read: Metric['read'], label?: string): Metric => ({
-  ...defineGauge(name, help, read, label),
+const defineGauge = (name: string, help: string, read: Metric['read'], ...labelNames: string[]): Metric => ({
+  name,
+  kind: 'gauge',
+  help,
+  read,
+  labelNames,
+})
+const defineCounter = (...definition: Parameters<typeof defineGauge>): Metric => ({
+  ...defineGauge(...definition),
   kind: 'counter',
 })
 const fromReplica =
@@ -131,6 +136,30 @@ export const METRICS: readonly Metric[] = [
     'skep_refused_copies_total',
     'Connections rejected because they came from a stale or duplicate copy of a data directory',
     fromReplica((r) => r.copiedDataDirRejectionCount),
+  ),
+  defineCounter(
+    'skep_announces_total',
+    'Announces by outcome',
+    (f) => f.requestCounts.announces,
+    'protocol',
+    'outcome',
+  ),
+  defineCounter(
+    'skep_scrapes_total',
+    'Scrapes by outcome',
+    (f) => f.requestCounts.scrapes,
+    'protocol',
+    'outcome',
+  ),
+  defineCounter(
+    'skep_private_announces_total',
+    'Announces from private, loopback or unroutable addresses',
+    (f) => f.requestCounts.privateAnnounces,
+  ),
+  defineCounter(
+    'skep_dropped_refreshes_total',
+    "Renewals of a peer's timestamp that found their queue full; the next announce makes up for them",
+    (f) => f.requestCounts.droppedRefreshes,
   ),
   defineCounter(
     'skep_udp_events_total',
@@ -334,7 +363,7 @@ export function createMetrics(
     const configuration = {
       name: metric.name,
       help: metric.help,
-      labelNames: metric.labelName === undefined ? [] : [metric.labelName],
+      labelNames: metric.labelNames ?? [],
       registers: [registry],
     }
     return {
@@ -373,12 +402,15 @@ const delaySampleToSeconds = (nanoseconds: number): number =>
   Number.isFinite(nanoseconds) ? Math.max(0, nanoseconds / 1e9 - 0.02) : 0
 
 function updateInstrument(metric: Metric, instrument: Counter | Gauge, values: MetricValues): void {
-  const value = metric.read(values)
-  instrument.reset()
-  if (value === null) {
-    if (metric.labelName === undefined) instrument.remove()
-    return
+  const { labelNames = [] } = metric
+  const add = (samples: Samples, labels: Record<string, string>, depth: number): void => {
+    if (typeof samples === 'number') instrument.inc(labels, samples)
+    else
+      for (const [value, inner] of Object.entries(samples))
+        add(inner, { ...labels, [labelNames[depth]!]: value }, depth + 1)
   }
-  if (typeof value === 'number') instrument.inc(value)
-  else for (const [label, n] of Object.entries(value)) instrument.inc({ [metric.labelName!]: label }, n)
+  const samples = metric.read(values)
+  instrument.reset()
+  if (samples !== null) add(samples, {}, 0)
+  else if (labelNames.length === 0) instrument.remove()
 }

@@ -14,8 +14,8 @@ import {
 import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { toSettingsMessage } from '../../admin/control/settings.ts'
+import { sumRequestCounts, totalOf } from '../../announce/counts.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
 import type { UdpWorkers } from '../../frontend/udp/start.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
@@ -53,13 +53,13 @@ export type StatsSources = {
   readonly startupWarnings: readonly string[]
 }
 
-/** Returns the sum of a counter of the UDP and HTTP front ends. */
-export const udpAndHttpCount = ({ udp, http }: StatsSources, name: UdpCounter): number =>
-  udp.counters()[name] + (http?.counters()[name] ?? 0)
+/** Returns the outcomes of announces and scrapes, summed over all front ends. */
+export const requestCountsOf = ({ udp, http }: StatsSources) =>
+  sumRequestCounts([...udp.requestCounts, ...(http?.requestCounts ?? [])])
 
-/** Returns the sum of a counter of all front ends. */
-export const totalCount = (sources: StatsSources, name: UdpCounter): number =>
-  udpAndHttpCount(sources, name) + (sources.http?.webSocketCounters()[name] ?? 0)
+/** Returns the number of responses of all front ends. */
+export const responseCountOf = ({ udp, http }: StatsSources): number =>
+  udp.counters().responses + (http?.counters().responses ?? 0) + (http?.webSocketCounters().responses ?? 0)
 
 /** Returns the JSON body of /stats. */
 export async function statsJsonOf(sources: StatsSources, ticker: Ticker): Promise<object> {
@@ -82,7 +82,7 @@ export async function statsJsonOf(sources: StatsSources, ticker: Ticker): Promis
     browsers: table.webTorrentPeerCount,
     seeders: peerTotals.seeders,
     leechers: peerTotals.leechers,
-    responses: totalCount(sources, 'responses'),
+    responses: responseCountOf(sources),
     responsesPerSecond: Math.round(ticker.responsesPerSecond() * 10) / 10,
     intervalSeconds: servingState.intervalSeconds,
     passkeys: store.settings.passkeys,
@@ -101,6 +101,7 @@ export async function statsJsonOf(sources: StatsSources, ticker: Ticker): Promis
     diskFull: status.diskFull,
     warnings: warningsOf(sources, status),
     events: store.readAllCounters(),
+    ...requestCountsOf(sources),
     udp: sources.udp.counters(),
     http: sources.http?.counters(),
     webSocket: sources.http?.webSocketCounters(),
@@ -130,6 +131,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
   const status = await sources.replica.status()
   const table = tableStatsOf(sources)
   const disk = await statfs(sources.config.dataDir).catch(() => null)
+  const requests = requestCountsOf(sources)
   const ready = ticker.checkReadiness()
   const leader = status.members.find((m) => m.id === status.leaderId)
   return {
@@ -184,11 +186,11 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       freeBytes: disk === null ? 0n : BigInt(disk.bavail) * BigInt(disk.bsize),
     },
     load: {
-      responses: BigInt(totalCount(sources, 'responses')),
+      responses: BigInt(responseCountOf(sources)),
       responsesPerSecond: ticker.responsesPerSecond(),
       intervalSeconds: servingState.intervalSeconds,
-      announces: BigInt(totalCount(sources, 'announces')),
-      announcesPrivate: BigInt(udpAndHttpCount(sources, 'privateAnnounces')),
+      announces: BigInt(totalOf(requests.announces)),
+      announcesPrivate: BigInt(requests.privateAnnounces),
       ...commitStatsOf(status),
     },
     ready: ready.ok,
@@ -271,6 +273,7 @@ export function localStatsOf(sources: StatsSources) {
     shortIntervalsExhaustedSeconds: servingState.budgetExhaustedSeconds,
     tableStats: tableStatsOf(sources),
     shardStats: localShardStatusOf(new ShardRoutes(store)).shard,
+    requestCounts: requestCountsOf(sources),
     udpCounters: udp.counters(),
     httpCounters: http?.counters() ?? {},
     webSocketCounters: http?.webSocketCounters() ?? {},

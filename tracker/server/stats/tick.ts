@@ -5,6 +5,7 @@
 import { randomBytes } from 'node:crypto'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
+import { totalOf } from '../../announce/counts.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-peers.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
@@ -15,7 +16,7 @@ import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { initialIntervalState, nextIntervalState, TARGET_RESPONSE_RATE } from './interval.ts'
 import { createRejectedReplicaWarner } from './rejected-connections.ts'
-import { type StatsSources, totalCount, udpAndHttpCount } from './stats.ts'
+import { requestCountsOf, responseCountOf, type StatsSources } from './stats.ts'
 
 const SECOND_MS = 1000
 /**
@@ -78,7 +79,7 @@ const BAD_SOURCE_IP_WARNING_INTERVAL_MS = 60_000
 function createAddressRejectionWarner(sources: StatsSources): (nowMs: number) => void {
   let lastWarning = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
   return (nowMs) => {
-    const refused = udpAndHttpCount(sources, 'refusedAddress')
+    const refused = totalOf(requestCountsOf(sources).announces, ['denied_address'])
     if (refused === lastWarning.refused || nowMs - lastWarning.atMs < BAD_SOURCE_IP_WARNING_INTERVAL_MS)
       return
     sources.log.warn(
@@ -124,7 +125,7 @@ export function startTicker(sources: StatsSources): Ticker {
   const tick = (): void => {
     const now = monotonicMs()
     const elapsed = (now - previous.atMs) / SECOND_MS
-    const responses = totalCount(sources, 'responses') - previous.responseCount
+    const responses = responseCountOf(sources) - previous.responseCount
     previous = { responseCount: previous.responseCount + responses, atMs: now }
     rate += (responses / Math.max(elapsed, 0.001) - rate) * Math.min(1, elapsed / 5)
     if (servingState.canServeReads(now)) {

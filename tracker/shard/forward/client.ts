@@ -1,6 +1,7 @@
 // The main thread's access to other shards, which the HTTP, gRPC and WebSocket front ends share. It adds
 // callbacks and event loop scheduling to a forward queue.
 
+import { SERVED } from '../../announce/outcomes.ts'
 import type { ShardChannels } from '../transport/channels.ts'
 import type { ForwardQueue, ScrapeClient } from './queue.ts'
 import * as records from './records.ts'
@@ -12,7 +13,7 @@ export type SwarmCounts = { readonly seeders: number; readonly leechers: number;
 /** Takes a response record (records.ts), which is valid only during the call. */
 type ResponseCallback = (response: Int32Array) => void
 
-export const swarmCountsOf = (response: Int32Array): SwarmCounts => ({
+const swarmCountsOf = (response: Int32Array): SwarmCounts => ({
   seeders: response[records.RESPONSE_SEEDERS]!,
   leechers: response[records.RESPONSE_LEECHERS]!,
   completed: response[records.RESPONSE_COMPLETED]!,
@@ -66,7 +67,7 @@ export class ShardClient {
         const entry = this.queue.tryQueueScrape(infoHashes, i * 5, client, arrivedMs)
         if (entry < 0) return resolve(null)
         this.awaitResponse(entry, (response) =>
-          resolve(response[records.RESPONSE_STATUS] === records.STATUS_OK ? swarmCountsOf(response) : null),
+          resolve(response[records.RESPONSE_STATUS] === SERVED ? swarmCountsOf(response) : null),
         )
       })
     return Promise.all(Array.from({ length: count }, scrapeOne))

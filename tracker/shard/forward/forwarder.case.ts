@@ -75,7 +75,6 @@ export class ForwarderFixture {
     const limits = { requestTimeoutMs: TIMEOUT_MS, floodThreshold: 1000, seed: 1 }
     return new Executor({
       store,
-      routes: new ShardRoutes(store),
       servingState,
       appliedIndex,
       rings,

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { COMMIT_UNKNOWN, SERVED, SHARD_UNAVAILABLE, UNAUTHORIZED } from '../../announce/outcomes.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
@@ -10,7 +11,7 @@ import { CLOCK_OFFSET_MS, ForwarderFixture, SHARD_COUNT, TIMEOUT_MS } from './fo
 import { QUEUE_ENTRIES } from './queue.ts'
 import * as records from './records.ts'
 
-const { STATUS_MOVED, STATUS_OK, STATUS_UNAUTHORIZED, STATUS_UNAVAILABLE, STATUS_UNKNOWN } = records
+const { STATUS_MOVED } = records
 
 const SHARE = QUEUE_ENTRIES / SHARD_COUNT
 
@@ -26,8 +27,8 @@ test('requests are sent in one batch per shard, with deadlines on the clock of t
     [2, 1],
   ])
   assert.equal(batches[0]!.requests[0]![records.REQUEST_DEADLINE], 500 + TIMEOUT_MS + CLOCK_OFFSET_MS)
-  f.respond(batches[1]!.requests[0]!, STATUS_OK)
-  assert.deepEqual(f.takeResponses(), [[entries[1], STATUS_OK]])
+  f.respond(batches[1]!.requests[0]!, SERVED)
+  assert.deepEqual(f.takeResponses(), [[entries[1], SERVED]])
 })
 
 test('a request follows one moved response at once, and is parked after a second one', () => {
@@ -53,7 +54,7 @@ for (const startMs of [0, 2 ** 31 - 1000, 2 ** 32 - 1000])
       }
     assert.ok(attempts > 10 && attempts < 100, `${attempts} attempts`)
     assert.deepEqual(f.takeResponses(), [])
-    assert.deepEqual([f.forward(200), f.takeResponses()], [[], [[entry, STATUS_UNAVAILABLE]]])
+    assert.deepEqual([f.forward(200), f.takeResponses()], [[], [[entry, SHARD_UNAVAILABLE]]])
   })
 
 test('a request on a lost link is sent again, and its outcome is unknown if that is impossible', () => {
@@ -63,12 +64,12 @@ test('a request on a lost link is sent again, and its outcome is unknown if that
   const [, other] = f.forward()
   f.forwarder.checkRequestsInFlight(f.nowMs, 2)
   assert.deepEqual(sizesOf(f.forward(10)), [[1, 1]])
-  f.respond(other!.requests[0]!, STATUS_OK)
+  f.respond(other!.requests[0]!, SERVED)
   f.takeResponses()
   f.forwarder.checkRequestsInFlight(f.nowMs, 2)
   f.recipientCounts[1] = 0
   f.forward(TIMEOUT_MS)
-  assert.deepEqual(f.takeResponses(), [[entry, STATUS_UNKNOWN]])
+  assert.deepEqual(f.takeResponses(), [[entry, COMMIT_UNKNOWN]])
 })
 
 test('a late response is not given to the next client that uses the same entry', () => {
@@ -76,10 +77,10 @@ test('a late response is not given to the next client that uses the same entry',
   const entry = f.announce(1)
   const late = f.forward()[0]!.requests[0]!
   f.forward(TIMEOUT_MS + 1)
-  assert.deepEqual(f.takeResponses(), [[entry, STATUS_UNKNOWN]])
+  assert.deepEqual(f.takeResponses(), [[entry, COMMIT_UNKNOWN]])
   assert.equal(f.announce(1), entry)
   f.forward()
-  f.respond(late, STATUS_OK)
+  f.respond(late, SERVED)
   assert.deepEqual(f.takeResponses(), [])
 })
 
@@ -149,7 +150,7 @@ test('all recipients of a shard get requests, and each client keeps to one', () 
 test('every request gets a response even if the front end reads none for a while', () => {
   const f = new ForwarderFixture()
   for (let shard = 0; shard < SHARD_COUNT; shard++) fill((address) => f.announce(shard, address))
-  for (const request of f.forward().flatMap(({ requests }) => requests)) f.respond(request, STATUS_OK, 0, 300)
+  for (const request of f.forward().flatMap(({ requests }) => requests)) f.respond(request, SERVED, 0, 300)
   assert.equal(new Set(f.takeResponses().map(([entry]) => entry)).size, QUEUE_ENTRIES)
   assert.equal(f.queue.pendingCount, 0)
 })
@@ -166,15 +167,15 @@ test('the owning shard rejects a scrape whose passkey it has revoked or requires
     executor.execute(request, 0, request.length, receive, f.nowMs)
     return f.takeResponses()[0]![1]
   }
-  assert.equal(scrape(0), STATUS_OK)
+  assert.equal(scrape(0), SERVED)
   const passkey = { kind: 'passkey', name: 'ann' } as const
   const initialSigningKeyBytes = new Uint8Array(64).fill(1)
   apply.apply(addCredentialEntry({ ...passkey, createdAtSeconds: 0, proposalId: 0, initialSigningKeyBytes }))
   apply.apply(settingsEntry({ passkeys: 'required' }))
   const { number } = findCredentialByName(store, 'passkey', 'ann')!
-  assert.deepEqual([scrape(number), scrape(0)], [STATUS_OK, STATUS_UNAUTHORIZED])
+  assert.deepEqual([scrape(number), scrape(0)], [SERVED, UNAUTHORIZED])
   apply.apply(revokeCredentialEntry(passkey))
-  assert.equal(scrape(number), STATUS_UNAUTHORIZED)
+  assert.equal(scrape(number), UNAUTHORIZED)
 })
 
 for (const index of [100, 2 ** 31, 2 ** 32 + 5])
@@ -190,13 +191,13 @@ for (const index of [100, 2 ** 31, 2 ** 32 + 5])
       return f.takeResponses().map(([, status]) => status)
     }
     f.announce(0)
-    assert.deepEqual(executeAt(index, 0), [STATUS_OK])
+    assert.deepEqual(executeAt(index, 0), [SERVED])
     f.announce(0)
     assert.deepEqual(executeAt(index - 10, 0), [])
     assert.deepEqual(executeAt(index - 1, 100), [])
-    assert.deepEqual(executeAt(index, 100), [STATUS_OK])
+    assert.deepEqual(executeAt(index, 100), [SERVED])
 
     f.forward(5000)
     f.announce(0)
-    assert.deepEqual(executeAt(index - 10, 0), [STATUS_OK], 'a shard with a shorter log serves again')
+    assert.deepEqual(executeAt(index - 10, 0), [SERVED], 'a shard with a shorter log serves again')
   })

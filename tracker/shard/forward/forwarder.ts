@@ -10,6 +10,7 @@
 // responds `moved`, so responses do not go back in time when the recipient changes.
 
 import { writeSync } from 'node:fs'
+import { COMMIT_UNKNOWN, SHARD_UNAVAILABLE } from '../../announce/outcomes.ts'
 import { CHANGE_INFO_HASH_OFFSET } from '../../swarm/table/change.ts'
 import { WordRing } from '../../threads/ring.ts'
 import {
@@ -23,7 +24,7 @@ import * as records from './records.ts'
 
 const { REQUEST_ATTEMPT, REQUEST_DEADLINE, REQUEST_ID, REQUEST_WORDS } = records
 const { RESPONSE_ATTEMPT, RESPONSE_DETAIL, RESPONSE_HEADER_WORDS, RESPONSE_ID, RESPONSE_STATUS } = records
-const { STATUS_MOVED, STATUS_MOVED_AFTER_COMMIT, STATUS_UNAVAILABLE, STATUS_UNKNOWN } = records
+const { STATUS_MOVED, STATUS_MOVED_AFTER_COMMIT } = records
 
 // The forwarder's words of an entry, after those of the front end.
 /** The number of the link on which the request is in flight, or 0. */
@@ -207,7 +208,7 @@ export class Forwarder {
       const at = entryOffsetOf(id)
       const mayHaveBeenApplied = (entries[at + FLAGS]! & MAY_HAVE_BEEN_APPLIED_FLAG) !== 0
       if (isPastDeadline(entries, at, nowMs))
-        this.fail(id, mayHaveBeenApplied ? STATUS_UNKNOWN : STATUS_UNAVAILABLE)
+        this.fail(id, mayHaveBeenApplied ? COMMIT_UNKNOWN : SHARD_UNAVAILABLE)
       else if (recipient === null) this.park(id, nowMs)
       else {
         entries[at + REQUEST_ATTEMPT]!++
@@ -286,7 +287,7 @@ export class Forwarder {
     for (const { entries, usedEntryCount } of this.queues)
       for (let at = 0; at < usedEntryCount * ENTRY_WORDS; at += ENTRY_WORDS) {
         if (entries[at + LINK_NUMBER] === 0) continue
-        if (isPastDeadline(entries, at, nowMs)) this.fail(entries[at + REQUEST_ID]!, STATUS_UNKNOWN)
+        if (isPastDeadline(entries, at, nowMs)) this.fail(entries[at + REQUEST_ID]!, COMMIT_UNKNOWN)
         else if (entries[at + LINK_NUMBER] === lostLinkNumber) {
           entries[at + FLAGS]! |= MAY_HAVE_BEEN_APPLIED_FLAG
           this.park(entries[at + REQUEST_ID]!, nowMs)
@@ -310,7 +311,7 @@ export class Forwarder {
     // The ring always keeps room for one header per entry, because only a response frees an entry.
     const neededWords = length + QUEUE_ENTRIES * RESPONSE_HEADER_WORDS
     if (length > RESPONSE_HEADER_WORDS && responseRing.freeWordCount(neededWords) < neededWords)
-      return void this.fail(id, STATUS_UNKNOWN)
+      return void this.fail(id, COMMIT_UNKNOWN)
     responseRing.pushAll(words, at, length)
     queue.hasUnpublishedResponses = true
     entries[entryOffsetOf(id) + LINK_NUMBER] = 0

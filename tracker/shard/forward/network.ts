@@ -167,8 +167,7 @@ export class ShardNetwork {
   }
 
   private execute(words: Int32Array, at: number, end: number, sink: ResponseSink): void {
-    const { routes } = this
-    this.executor ??= new Executor({ ...this.options, routes, seed: (Math.random() * 2 ** 31) | 1 })
+    this.executor ??= new Executor({ ...this.options, seed: (Math.random() * 2 ** 31) | 1 })
     this.executor.execute(words, at, end, sink, monotonicMs())
     this.executor.pendingChanges.watchCommitResults(this.respondAfterCommits)
   }

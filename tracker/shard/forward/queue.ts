@@ -101,7 +101,6 @@ export class ForwardQueue {
   private readonly scrapeRecord = new Int32Array(WORDS_PER_CHANGE_RECORD)
   private entriesPerShard = 0
   private entriesPerShardVersion = -1
-  private admittedSlot = 0
   private hasUnpublishedRequests = false
 
   constructor(buffers: ForwardQueueBuffers, routes: ShardRoutes, requestTimeoutMs: number, seed: number) {
@@ -117,24 +116,6 @@ export class ForwardQueue {
   /** True if this shard serves the torrent whose info_hash is at words[at]. */
   servesTorrent(words: Int32Array, at: number): boolean {
     return this.routes.servesInfoHash(words, at)
-  }
-
-  /**
-   * Like `servesTorrent`, for an announce that the caller then executes. Counts it toward its slot's load.
-   */
-  admitLocalAnnounce(words: Int32Array, at: number): boolean {
-    const { routes } = this
-    if (!routes.isSharded) return true
-    const slot = routes.slotOf(words, at)
-    if (!routes.serves(slot)) return false
-    this.admittedSlot = slot
-    routes.countRequest(slot, words, at)
-    return true
-  }
-
-  /** True if this shard still serves the last admitted announce. Check it after reading the swarm. */
-  get servesAdmittedAnnounce(): boolean {
-    return !this.routes.isSharded || this.routes.serves(this.admittedSlot)
   }
 
   /** True if this shard responds to the multicast requests that name no single torrent. */

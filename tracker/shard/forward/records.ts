@@ -13,13 +13,16 @@
 // Response:
 //   0     length in words, including this header
 //   1-2   request ID and attempt number
-//   3     status
+//   3     status: an outcome (announce/outcomes.ts) or one of the two below
 //   4-6   seeders, leechers and completed downloads
-//   7     depends on the status: see below
+//   7     after a success the announce interval in seconds, after UNAUTHORIZED the reason
 //   8     number of IPv4 peers (bits 0-15) and of IPv6 peers (bits 16-31)
 //   9     log index that the sender has applied, modulo 2^32
 //   10-   the peers in compact form (BEP 23, BEP 7), padded to a word, then their peer IDs if requested
 
+import { isSuccess } from '../../announce/outcomes.ts'
+import type { AnnouncePipeline } from '../../announce/pipeline.ts'
+import type { AnnounceRequest } from '../../announce/request.ts'
 import { WORDS_PER_CHANGE_RECORD } from '../../threads/ring.ts'
 
 export const REQUEST_OPTIONS = WORDS_PER_CHANGE_RECORD
@@ -32,8 +35,8 @@ export const REQUEST_WORDS = 29
 export const FAMILIES_MASK = 3
 export const SCRAPE_FLAG = 4
 export const WANTS_PEER_IDS_FLAG = 8
-/** The announce is a leave without the required passkey. It is accepted only from a stored peer. */
-export const UNAUTHENTICATED_LEAVE_FLAG = 16
+/** The request has `mayLeaveWithoutPasskey` (announce/request.ts). */
+export const LEAVE_WITHOUT_PASSKEY_FLAG = 16
 export const NUMWANT_SHIFT = 16
 export const MAX_NUMWANT = 1000
 
@@ -50,29 +53,54 @@ export const RESPONSE_HEADER_WORDS = 10
 /** An IPv6 peer with its peer ID takes 38 bytes. */
 export const MAX_RESPONSE_WORDS = RESPONSE_HEADER_WORDS + MAX_NUMWANT * 10
 
-/** Status: the request succeeded. The detail is the announce interval in seconds, before jitter. */
-export const STATUS_OK = 0
-/** Status: the access lists forbid the torrent. */
-export const STATUS_DENIED = 1
-/** Status: the passkey was rejected. The detail is a code from announce/auth/rejections.ts. */
-export const STATUS_UNAUTHORIZED = 2
-/** Status: the owning shard cannot store changes now. */
-export const STATUS_REFUSED = 3
-export const STATUS_RATE_LIMITED = 4
-/** Status: a queue was full, and the request had no effect. */
-export const STATUS_BUSY = 5
-/** Status: no replica of the owning shard took the request in time, and it had no effect. */
-export const STATUS_UNAVAILABLE = 6
-/** Status: the request may or may not have taken effect. */
-export const STATUS_UNKNOWN = 7
 /**
  * Status: this replica does not serve the slot now. The detail is the shard that owns it according to the
  * replica's routing table. Front ends never see this status.
  */
-export const STATUS_MOVED = 8
+export const STATUS_MOVED = 64
 /** Like STATUS_MOVED, for a change that was committed and may have been applied. */
-export const STATUS_MOVED_AFTER_COMMIT = 9
+export const STATUS_MOVED_AFTER_COMMIT = 65
 
 /** Returns the number of words that the peers of a response take, without peer IDs. */
 export const peerWordCount = (ipv4Count: number, ipv6Count: number): number =>
   (ipv4Count * 6 + ipv6Count * 18 + 3) >> 2
+
+/** Returns word 24 of the record that forwards an announce. */
+export const requestOptionsOf = (request: AnnounceRequest): number =>
+  (request.numwant << NUMWANT_SHIFT) |
+  (request.peerHandles === null ? 0 : WANTS_PEER_IDS_FLAG) |
+  (request.mayLeaveWithoutPasskey ? LEAVE_WITHOUT_PASSKEY_FLAG : 0) |
+  request.families
+
+/**
+ * Returns the outcome of a forwarded announce. Copies the response to where `pipeline` leaves a local one,
+ * and its peers to peers[at].
+ */
+export function readAnnounceResponse(
+  response: Int32Array,
+  pipeline: AnnouncePipeline,
+  peers: Int32Array,
+  at: number,
+): number {
+  const outcome = response[RESPONSE_STATUS]!
+  pipeline.intervalSeconds = pipeline.authFailure = response[RESPONSE_DETAIL]!
+  if (!isSuccess(outcome)) return outcome
+  const { announcer } = pipeline
+  announcer.seeders = response[RESPONSE_SEEDERS]!
+  announcer.leechers = response[RESPONSE_LEECHERS]!
+  announcer.completed = response[RESPONSE_COMPLETED]!
+  announcer.ipv4PeersWritten = response[RESPONSE_PEER_COUNTS]! & 0xffff
+  announcer.ipv6PeersWritten = response[RESPONSE_PEER_COUNTS]! >>> 16
+  const wordCount = peerWordCount(announcer.ipv4PeersWritten, announcer.ipv6PeersWritten)
+  for (let i = 0; i < wordCount; i++) peers[at + i] = response[RESPONSE_HEADER_WORDS + i]!
+  return outcome
+}
+
+/** Returns the peer IDs of a response, with one character per byte, or null if it has none. */
+export function peerIdsOf(response: Int32Array): string[] | null {
+  const counts = response[RESPONSE_PEER_COUNTS]!
+  const from = RESPONSE_HEADER_WORDS + peerWordCount(counts & 0xffff, counts >>> 16)
+  return Buffer.from(response.buffer)
+    .toString('latin1', from * 4, response[0]! * 4)
+    .match(/.{20}/gs)
+}

@@ -7,7 +7,12 @@ import type { MessagePort } from 'node:worker_threads'
 
 /** A shard number selects any replica of that shard that serves requests. `host:port` selects one replica. */
 export type ChannelTarget = number | string
-export type ChannelAddress = { readonly target: ChannelTarget; readonly service: string }
+export type ChannelAddress = {
+  readonly target: ChannelTarget
+  readonly service: string
+  /** A lower bound on the target's monotonic clock minus the caller's, in milliseconds modulo 2^32. */
+  readonly clockOffsetMs?: number
+}
 
 export type ChannelHandlers = {
   readonly onMessage: (message: Uint8Array) => void
@@ -121,10 +126,10 @@ export class Multiplexer {
   receiveFrame(kind: number, sendersChannelId: number, body: Uint8Array): void {
     const id = -sendersChannelId
     if (kind === OPEN_CHANNEL) {
-      const { target, service } = decodeJson<ChannelAddress>(body)
+      const { target, service, clockOffsetMs = 0 } = decodeJson<ChannelAddress>(body)
       const [near, far] = Channel.createPair()
       this.attach(id, near)
-      this.accept({ target, service: String(service) }, far)
+      this.accept({ target, service: String(service), clockOffsetMs }, far)
     } else if (kind === CHANNEL_MESSAGE) this.channelsById.get(id)?.send(body)
     else {
       const channel = this.channelsById.get(id)

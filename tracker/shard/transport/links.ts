@@ -130,7 +130,7 @@ export class ShardLinks {
     const replica =
       typeof target === 'number' ? this.servingReplicasOf(target, nowMs)[0] : this.replicaAt(target)
     if (replica !== undefined) replica.lastUsedMs = nowMs
-    replica?.link?.multiplexer.route(address, channel)
+    replica?.link?.multiplexer.route({ ...address, clockOffsetMs: replica.clockOffsetMs }, channel)
     return replica?.link != null
   }
 

@@ -96,7 +96,7 @@ class WebPeerHarness {
     const record = new Int32Array(RECORD_WORDS)
     for (let hash = 0; hash < swarms; hash++) {
       writeWebChangeRecord(record, KIND_PUT_PEER, 0, peerIdOf(999_999), infoHashOf(hash))
-      assert.equal(a.buildWebResponse(record, 0, MAX_OFFER_RECIPIENTS), true)
+      assert.equal(a.buildResponse(record, 0, MAX_OFFER_RECIPIENTS), true)
       const swarm = this.model.swarms.get(String(hash))
       const { seeders, leechers } = this.model.swarmCounts(String(hash))
       assert.deepEqual([a.seeders, a.leechers], [seeders, leechers], `${context}: swarm ${hash}`)

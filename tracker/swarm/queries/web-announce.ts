@@ -15,6 +15,7 @@ import {
   CHANGE_IDENTITY_TAG_OFFSET,
   CHANGE_INFO_HASH_OFFSET,
   CHANGE_KIND_MASK,
+  CHANGE_PEER_DETAILS_OFFSET,
   IPV6_FLAG,
   type KIND_PUT_PEER,
   KIND_REMOVE_PEER,
@@ -40,6 +41,7 @@ export function writeWebChangeRecord(
   const bytes = new Uint8Array(words.buffer, words.byteOffset)
   words[0] = kind | flags | WEBSOCKET_PEER_FLAG | IPV6_FLAG | ((peerId[18]! | (peerId[19]! << 8)) << 16)
   bytes.set(peerId.subarray(2, 18), 4)
+  bytes.set(peerId, CHANGE_PEER_DETAILS_OFFSET * 4)
   bytes.set(infoHash, CHANGE_INFO_HASH_OFFSET * 4)
   words[CHANGE_IDENTITY_TAG_OFFSET] = peerId[0]! | (peerId[1]! << 8)
 }
@@ -70,31 +72,14 @@ export class WebAnnouncer extends Announcer {
     return ownerBitOf(this.store, this.localMember.id, this.localMember.incarnation)
   }
 
-  /** Like `announce`, but for WebSocket peers. It never returns ANNOUNCE_RENEWS_TIMESTAMP. */
-  announceWeb(words: Int32Array, want: number): number {
-    return this.announce(
-      words,
-      0,
-      Math.min(want, MAX_OFFER_RECIPIENTS),
-      0,
-      this.peerIdSuffixes,
-      0,
-      this.selectedPeerSlots,
-    )
+  /** `want` must not exceed MAX_OFFER_RECIPIENTS. It never returns ANNOUNCE_RENEWS_TIMESTAMP. */
+  override announce(words: Int32Array, at: number, want: number): number {
+    return super.announce(words, at, want, 0, this.peerIdSuffixes, 0, this.selectedPeerSlots)
   }
 
-  /** `buildResponse` for WebSocket peers. */
-  buildWebResponse(words: Int32Array, at: number, want: number): boolean {
+  override buildResponse(words: Int32Array, at: number, want: number): boolean {
     this.selectedPeerCount = 0
-    return this.buildResponse(
-      words,
-      at,
-      Math.min(want, MAX_OFFER_RECIPIENTS),
-      0,
-      this.peerIdSuffixes,
-      0,
-      this.selectedPeerSlots,
-    )
+    return super.buildResponse(words, at, want, 0, this.peerIdSuffixes, 0, this.selectedPeerSlots)
   }
 
   /**

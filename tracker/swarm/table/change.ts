@@ -3,12 +3,12 @@
 // network byte order. tracker/swarm/queries/announce.ts classifies a record before it is logged, and
 // tracker/swarm/machine/apply.ts applies it afterwards.
 //
-// Layout in the ring (RECORD_WORDS = 24, threads/ring.ts):
+// Layout in the ring (threads/ring.ts). Front ends write all words, but the log keeps some only with a flag:
 //   word 0      kind (bits 0-2), flags (bits 3-9), port (bits 16-31)
 //   word 1-4    address: IPv4 in word 1, IPv6 in words 1-4
 //   word 5-9    info_hash
 //   word 10     tag: 32-bit hash of (peer_id, key), 0 if there is no key
-//   word 11-15  peer_id                           (only with HAS_PEER_DETAILS_FLAG; word 11 always)
+//   word 11-15  peer_id                           (only with HAS_PEER_DETAILS_FLAG)
 //   word 16     key                               (only with HAS_PEER_DETAILS_FLAG)
 //   word 17-18  downloaded, 64 bits, big-endian   (only with HAS_PEER_DETAILS_FLAG)
 //   word 19-20  left, 64 bits, big-endian         (only with HAS_PEER_DETAILS_FLAG)
@@ -63,18 +63,19 @@ export const CHANGE_PEER_DETAILS_OFFSET = 11
 export const PEER_DETAIL_WORDS = 12
 export const CHANGE_PASSKEY_OFFSET = 23
 
+export const isLeave = (word0: number): boolean => (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
+export const isWebPeer = (word0: number): boolean => (word0 & WEBSOCKET_PEER_FLAG) !== 0
+
 /**
  * True if the announce has the event `started`, `completed` or `stopped`. Such an announce is always
  * committed through Raft, because this replica's table may be behind the replica that served the client's
  * previous announce.
  */
 export const hasAnnounceEvent = (word0: number): boolean =>
-  (word0 & (COMPLETED_EVENT_FLAG | STARTED_EVENT_FLAG)) !== 0 ||
-  (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
+  (word0 & (COMPLETED_EVENT_FLAG | STARTED_EVENT_FLAG)) !== 0 || isLeave(word0)
 
 /** True if the announce has port 0, so that nobody can connect to its client and no peer is stored. */
-export const hasPortZero = (word0: number): boolean =>
-  word0 >>> 16 === 0 && (word0 & WEBSOCKET_PEER_FLAG) === 0
+export const hasPortZero = (word0: number): boolean => word0 >>> 16 === 0 && !isWebPeer(word0)
 
 /** Returns the first three bytes of a peer_id, which name its client (BEP 20), from its first word. */
 export const clientCodeOf = (peerIdWord: number): number => peerIdWord & 0xffffff

@@ -143,10 +143,12 @@ export class DeniedNetworks {
     this.loadedSeqlockValue = sequence
   }
 
-  /** True if the address is denied. It is in change record format: IPv4 in word 0, IPv6 in four words. */
-  denies(v6: boolean, words: Int32Array): boolean {
+  /** True if the address at words[at] is denied. IPv4 has one word, and IPv6 has four. */
+  denies(v6: boolean, words: Int32Array, at = 0): boolean {
     if (!this.hasEntries) return false
-    return v6 ? this.deniesIpv6(words[0]!, words[1]!, words[2]!, words[3]!) : this.deniesIpv4(words[0]!)
+    return v6
+      ? this.deniesIpv6(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!)
+      : this.deniesIpv4(words[at]!)
   }
 
   /** True if the IPv4 address, a word in network order, is denied. */

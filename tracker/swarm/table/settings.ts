@@ -97,6 +97,12 @@ export function validateSettings(settings: Settings): string | null {
 export const readSettings = (control: Int32Array): Settings =>
   settingsFromWords(control, CTRL_SETTINGS_OFFSET)
 
+/** These read one setting from the control block without allocating. */
+export const defaultNumwantOf = (control: Int32Array): number => control[CTRL_SETTINGS_OFFSET + 2]!
+export const maxNumwantOf = (control: Int32Array): number => control[CTRL_SETTINGS_OFFSET + 3]!
+export const rejectsPrivateIps = (control: Int32Array): boolean =>
+  ALLOW_PRIVATE_IP_MODES[control[CTRL_SETTINGS_OFFSET + 4]!] === 'off'
+
 export function writeSettings(control: Int32Array, settings: Settings): void {
   settingsToWords(settings).forEach((word, i) => {
     Atomics.store(control, CTRL_SETTINGS_OFFSET + i, word)

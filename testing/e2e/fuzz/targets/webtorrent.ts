@@ -100,6 +100,6 @@ export function webTorrentTarget(): FuzzTarget {
     tracker.refreshPeers(nowMs)
     tracker.pendingChanges.publishToReplicaThread(servingState)
     replica.applyQueuedChanges()
-    tracker.respondAfterCommits()
+    tracker.respondAfterCommits(nowMs)
   })
 }

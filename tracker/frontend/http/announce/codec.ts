@@ -7,19 +7,6 @@ import type { ClientAddress } from '../request/address.ts'
 import type { AnnounceQuery, ScrapeQuery } from './query.ts'
 import type { AnnounceIntervals, SwarmCounts } from './responses.ts'
 
-/**
- * Why a request failed. `noClientAddress`: a trusted proxy did not report the client's address.
- * `unavailable`: the request had no effect and can be retried soon. `unknown`: the request may or may not
- * have taken effect.
- */
-export type FailureKind =
-  | 'invalid'
-  | 'unauthenticated'
-  | 'forbidden'
-  | 'noClientAddress'
-  | 'unavailable'
-  | 'unknown'
-
 export interface RequestCodec {
   /** Copies the fields of the codec's announce request into `query`. */
   copyAnnounceInto(query: AnnounceQuery): void
@@ -40,5 +27,6 @@ export interface RequestCodec {
   ): void
   /** Delivers scrape results, in the order of the request. */
   onScraped(counts: readonly SwarmCounts[]): void
-  onFailed(cause: FailureKind, reason: string): void
+  /** Delivers a failure (announce/outcomes.ts) and its message. */
+  onFailed(outcome: number, reason: string): void
 }

@@ -1,58 +1,27 @@
-// Announce and scrape logic of the HTTP front end, from query to response body. An announce that changes its
-// swarm waits for the Raft commit; all other requests get an immediate response. While this replica has no
-// read lease, all requests wait in a bounded queue. This module has no sockets or timers; server.ts drives
-// it.
+// Announces and scrapes of the HTTP front end: decodes a query, passes it to the announce pipeline, and
+// encodes the outcome. It keeps the requests that wait for a read lease, for their commit or for another
+// shard. This module has no sockets or timers; server.ts drives it.
 
-import { Authenticator } from '../../../announce/auth/authenticator.ts'
 import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
-import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES } from '../../../announce/auth/rejections.ts'
-import {
-  type ChangeAdmission,
-  COMMIT_CHANGE,
-  createChangeAdmission,
-  REJECT_CHANGE,
-  SHED_REANNOUNCE_SECONDS,
-} from '../../../announce/ratelimit/admission.ts'
-import { LonelyPeerIntervals } from '../../../announce/ratelimit/lonely-peers.ts'
-import {
-  ACTION_RATE_LIMITED,
-  ACTION_SERVED,
-  ACTION_DENIED as DENIED_NETWORK,
-  TopTalkersSampler,
-} from '../../../announce/ratelimit/top-talkers.ts'
-import { type ShardClient, swarmCountsOf } from '../../../shard/forward/client.ts'
+import { ANNOUNCE_REQUEST, HTTP, RPC, SCRAPE_REQUEST } from '../../../announce/counts.ts'
+import * as outcomes from '../../../announce/outcomes.ts'
+import { AnnouncePipeline, type PipelineOptions } from '../../../announce/pipeline.ts'
+import * as talkers from '../../../announce/ratelimit/top-talkers.ts'
+import { AnnounceRequest } from '../../../announce/request.ts'
+import type { ShardClient } from '../../../shard/forward/client.ts'
 import * as records from '../../../shard/forward/records.ts'
-import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
-import {
-  ANNOUNCE_DENIED,
-  ANNOUNCE_NEEDS_COMMIT,
-  ANNOUNCE_READ_CONFLICT,
-  ANNOUNCE_RENEWS_TIMESTAMP,
-  Announcer,
-} from '../../../swarm/queries/announce.ts'
-import {
-  addressRejectionMessage,
-  BOGON_ADDRESS,
-  PRIVATE_ADDRESS,
-  PUBLIC_ADDRESS,
-} from '../../../swarm/table/address.ts'
-import { CHANGE_INFO_HASH_OFFSET } from '../../../swarm/table/change.ts'
-import type { DeniedNetworks } from '../../../swarm/table/networks.ts'
-import type { Settings } from '../../../swarm/table/settings.ts'
-import type { Store } from '../../../swarm/table/store.ts'
-import { APPLIED, MOVED, REFUSED } from '../../../threads/outcome.ts'
+import { APPLIED } from '../../../threads/outcome.ts'
 import { PendingChanges } from '../../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
 import type { StallDetector } from '../../../threads/stall-detector.ts'
-import { type SharedReplicaState, STOPPING } from '../../../threads/state.ts'
-import { addressClassOf, type ClientAddress } from '../request/address.ts'
+import type { ClientAddress } from '../request/address.ts'
 import type { HttpCounts } from '../request/counters.ts'
 import { writeChangeRecord } from './change-record.ts'
-import type { FailureKind, RequestCodec } from './codec.ts'
-import { IntervalJitter } from './interval-jitter.ts'
+import type { RequestCodec } from './codec.ts'
+import { ShardedFullScrape } from './full-scrape.ts'
 import type { AnnounceAwaitingCommit, DeferredAnnounce, ResponseRecipient } from './pending-request.ts'
-import { AnnounceQuery, FULL_SCRAPE_DISABLED, type QueryError, ScrapeQuery } from './query.ts'
+import { AnnounceQuery, FULL_SCRAPE_DISABLED, ScrapeQuery } from './query.ts'
 import {
   bencodedFailureResponse,
   compactAnnounceResponse,
@@ -63,7 +32,6 @@ import {
   scrapeResponse,
 } from './responses.ts'
 import { countsByInfoHash, scrapeAllTorrents, swarmCountsInRequestOrder } from './scrape.ts'
-import { SHARD_UNAVAILABLE_MESSAGE, ShardedFullScrape, UNAVAILABLE_MESSAGES_BY_STATUS } from './shards.ts'
 
 /** Minimum `interval` in a permanent failure response, in seconds. */
 const PERMANENT_FAILURE_RETRY_SECONDS = 1800
@@ -74,14 +42,6 @@ const PERMANENT_FAILURE_RETRY_SECONDS = 1800
 const AUTH_FAILURE_RETRY_SECONDS = 300
 /** The `interval` in a temporary failure response, in seconds. */
 const UNAVAILABLE_RETRY_SECONDS = 60
-/** Failure message for a request from a trusted proxy that does not report the client's address. */
-const NO_FORWARDED_ADDRESS_MESSAGE =
-  'the proxy in front of this tracker did not send the client address (X-Forwarded-For)'
-
-export const REQUEST_EXPIRED_MESSAGE = 'tracker did not read this request in time, try again'
-
-export const ANNOUNCE_REQUEST = 0
-export const SCRAPE_REQUEST = 1
 
 /**
  * Hard limit on peers per response, regardless of numwant and settings. It keeps a compact response under 20
@@ -89,33 +49,26 @@ export const SCRAPE_REQUEST = 1
  */
 const MAX_PEERS_PER_RESPONSE = 1000
 const PEER_BUFFER_BYTES = MAX_PEERS_PER_RESPONSE * 18
-const BOTH_ADDRESS_FAMILIES_MASK = 3
+const NO_ADDRESS = new Int32Array(4)
 
-export type HttpTrackerOptions = {
-  readonly store: Store
-  readonly servingState: SharedReplicaState
+export type HttpTrackerOptions = Omit<PipelineOptions, 'commitQueue' | 'peerRefreshRing'> & {
   readonly changeRingBuffers: FrontEndRingBuffers
   readonly httpCounters: HttpCounts
   readonly stallDetector: StallDetector
-  /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
-  readonly requestTimeoutMs: number
   /** Maximum number of requests that wait for a leader. */
   readonly maxAwaitingLeader: number
   /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
   readonly minIntervalSeconds: number
   /** If true, a scrape without info_hash returns all torrents. */
   readonly fullScrape: boolean
-  readonly floodThreshold?: number
   readonly topTalkers?: SharedArrayBuffer
-  readonly deniedNetworks: DeniedNetworks
-  readonly seed: number
   /** Access to the other shards. If absent, this shard must own every torrent. */
   readonly shards?: ShardClient
 }
 
 type RequestAwaitingLeader = {
-  readonly announceOrScrape: number
-  readonly announceQuery: string
+  readonly kind: number
+  readonly query: string
   readonly client: ClientAddress | null
   readonly responder: ResponseRecipient
   readonly arrivedAtMs: number
@@ -126,63 +79,44 @@ export class HttpTracker {
   lastResponseStatus = HTTP_OK
   lastResponseBody = ''
 
-  private readonly options: HttpTrackerOptions
-  private readonly announcer: Announcer
-  private readonly authenticator: Authenticator
-  private readonly peerExpiryRefreshRing: WordRing
-  private readonly admission: ChangeAdmission | null
-  private readonly topTalkers: TopTalkersSampler | null
+  readonly pipeline: AnnouncePipeline
   readonly pendingChanges: PendingChanges<AnnounceAwaitingCommit>
+  private readonly options: HttpTrackerOptions
+  private readonly peerRefreshRing: WordRing
+  private readonly topTalkers: talkers.TopTalkersSampler | null
+  private readonly shardedFullScrape: ShardedFullScrape | undefined
   private readonly announceQuery = new AnnounceQuery()
   private readonly scrapeQuery = new ScrapeQuery()
-  /**
-   * The current announce, encoded for the Raft log. It is sent to the replica thread only if it changes the
-   * swarm.
-   */
+  /** The change record of the current announce. */
   private readonly record = new Int32Array(new SharedArrayBuffer(WORDS_PER_CHANGE_RECORD * 4))
-  private readonly peerWords16 = new Uint16Array(PEER_BUFFER_BYTES / 2)
-  private readonly peerBytes = Buffer.from(this.peerWords16.buffer)
+  private readonly peerWords = new Int32Array(PEER_BUFFER_BYTES / 4)
+  private readonly peerBytes = Buffer.from(this.peerWords.buffer)
   private readonly peerHandles = new Int32Array(MAX_PEERS_PER_RESPONSE)
+  private readonly request = new AnnounceRequest(
+    this.record,
+    new Uint16Array(this.peerWords.buffer),
+    MAX_PEERS_PER_RESPONSE,
+  )
   private readonly peerIdWords = new Int32Array(5)
   private readonly peerIdBytes = Buffer.from(this.peerIdWords.buffer)
-  private settings: Settings
-  /** Codec of the current request, or null for a BEP 3 query. */
-  private currentRequestCodec: RequestCodec | null = null
-  private stopping = false
-  private requestsAwaitingLeader: RequestAwaitingLeader[] = []
-  private retrySequences: number[] = []
-  private readonly intervalJitter: IntervalJitter
-  private readonly lonelyPeers: LonelyPeerIntervals
-  private readonly deniedNetworks: DeniedNetworks
-  private readonly shardedFullScrape: ShardedFullScrape | undefined
-  /** False while a replica of a sharded cluster handles a request without a lease. It is then forwarded. */
-  private hasLease = true
-  private currentArrivedAtMs = 0
+  /** ANNOUNCE_REQUEST or SCRAPE_REQUEST, and the codec of the current request. Null is a BEP 3 query. */
+  private currentKind = ANNOUNCE_REQUEST
+  private currentCodec: RequestCodec | null = null
+  private readonly requestsAwaitingLeader: RequestAwaitingLeader[] = []
+  private readonly retrySequences: number[] = []
 
   constructor(options: HttpTrackerOptions) {
+    const { shards, store, changeRingBuffers } = options
     this.options = options
-    this.announcer = new Announcer(options.store, options.seed)
-    this.authenticator = new Authenticator(options.store)
-    this.peerExpiryRefreshRing = new WordRing(options.changeRingBuffers.peerRefreshRingBuffer)
-    this.pendingChanges = new PendingChanges<AnnounceAwaitingCommit>(options.changeRingBuffers)
-    this.intervalJitter = new IntervalJitter(options.seed)
-    this.lonelyPeers = new LonelyPeerIntervals(options.servingState, options.seed)
-    this.deniedNetworks = options.deniedNetworks
-    this.topTalkers = options.topTalkers === undefined ? null : new TopTalkersSampler(options.topTalkers)
-    this.admission = createChangeAdmission({
-      store: options.store,
-      floodThreshold: options.floodThreshold ?? 0,
-      maxPendingChanges: this.pendingChanges.changeRing.slotCount,
-      seed: options.seed,
-    })
-    this.settings = options.store.settings
+    this.pendingChanges = new PendingChanges<AnnounceAwaitingCommit>(changeRingBuffers)
+    this.peerRefreshRing = new WordRing(changeRingBuffers.peerRefreshRingBuffer)
+    const { pendingChanges: commitQueue, peerRefreshRing } = this
+    this.pipeline = new AnnouncePipeline({ ...options, commitQueue, peerRefreshRing })
+    this.topTalkers =
+      options.topTalkers === undefined ? null : new talkers.TopTalkersSampler(options.topTalkers)
     this.shardedFullScrape =
-      options.shards &&
-      new ShardedFullScrape(options.shards, options.store, this.announcer, options.minIntervalSeconds)
-  }
-
-  private get isSharded(): boolean {
-    return this.options.shards?.queue.routes.isSharded === true
+      shards && new ShardedFullScrape(shards, store, this.pipeline.announcer, options.minIntervalSeconds)
+    this.request.addressAt = 0
   }
 
   /** Number of announces and scraped torrents that wait for another shard. */
@@ -196,13 +130,12 @@ export class HttpTracker {
   }
 
   /**
-   * Handles one request, whose query is text[from..end). Returns true if the response is ready in
-   * `lastResponseStatus` and `lastResponseBody`, and false if `responder` will get it later. The client
-   * address is null if a trusted proxy did not report it. A request is rejected if `arrivedAtMs` is more than
-   * `requestTimeoutMs` ago, because its client may have retried at another replica and moved on.
+   * Handles one request of `kind` ANNOUNCE_REQUEST or SCRAPE_REQUEST, whose query is text[from..end). Returns
+   * true if the response is ready in `lastResponseStatus` and `lastResponseBody`, and false if `responder`
+   * will get it later. The client address is null if a trusted proxy did not report it.
    */
   tryRespondNow(
-    announceOrScrape: number,
+    kind: number,
     text: string,
     from: number,
     end: number,
@@ -211,343 +144,163 @@ export class HttpTracker {
     nowMs: number,
     arrivedAtMs = this.options.stallDetector.arrivalTimeMs(nowMs),
   ): boolean {
-    const { servingState, httpCounters } = this.options
-    this.currentRequestCodec = responder.codec
-    if (announceOrScrape === ANNOUNCE_REQUEST) httpCounters.announces++
-    else httpCounters.scrapes++
-    if (this.stopping || servingState.state === STOPPING)
-      return this.respondUnavailable('tracker is stopping')
-    if (this.countIfExpired(nowMs, arrivedAtMs)) return this.respondUnavailable(REQUEST_EXPIRED_MESSAGE)
-    this.hasLease = servingState.canServeReads(nowMs)
-    this.currentArrivedAtMs = arrivedAtMs
-    if (this.hasLease || this.isSharded)
-      return announceOrScrape === ANNOUNCE_REQUEST
-        ? this.tryRespondToAnnounce(text, from, end, client, responder, nowMs)
-        : this.tryRespondToScrape(text, from, end, client, responder)
+    this.setCurrentRequest(kind, responder.codec)
+    this.pipeline.beginBatch(nowMs)
+    this.request.arrivedMs = arrivedAtMs
+    const result =
+      kind === ANNOUNCE_REQUEST
+        ? this.handleAnnounce(text, from, end, client, responder, nowMs)
+        : this.handleScrape(text, from, end, client, responder)
+    if (result !== outcomes.AWAIT_LEASE) return outcomes.isOutcome(result)
     if (this.requestsAwaitingLeader.length >= this.options.maxAwaitingLeader) {
-      httpCounters.waitingFull++
-      return this.respondUnavailable('tracker has no leader now')
+      this.encodeFailure(outcomes.NO_LEADER)
+      return true
     }
-    httpCounters.waited++
-    this.requestsAwaitingLeader.push({
-      announceOrScrape,
-      announceQuery: text.slice(from, end),
-      client,
-      responder,
-      arrivedAtMs,
-    })
+    this.options.httpCounters.waited++
+    this.requestsAwaitingLeader.push({ kind, query: text.slice(from, end), client, responder, arrivedAtMs })
     return false
   }
 
-  /** True if a request is past its deadline. It is then counted, and the caller must reject it. */
-  countIfExpired(nowMs: number, arrivedAtMs = this.options.stallDetector.arrivalTimeMs(nowMs)): boolean {
-    const isExpired = nowMs - arrivedAtMs > this.options.requestTimeoutMs
+  /** True if a call that is no announce or scrape is past its deadline. It is then counted. */
+  countIfExpired(nowMs: number): boolean {
+    this.pipeline.beginBatch(nowMs)
+    const isExpired = this.pipeline.isExpired(this.options.stallDetector.arrivalTimeMs(nowMs))
     if (isExpired) this.options.httpCounters.expired++
     return isExpired
   }
 
-  private tryRespondToAnnounce(
+  /** Returns an outcome, whose response is then ready, or the step that the request waits for. */
+  private handleAnnounce(
     text: string,
     from: number,
     end: number,
-    peer: ClientAddress | null,
+    client: ClientAddress | null,
     responder: ResponseRecipient,
     nowMs: number,
-  ): boolean {
-    const { announceQuery: query, record, options } = this
-    const queryError =
-      this.currentRequestCodec === null
-        ? query.parse(text, from, end)
-        : this.currentRequestCodec.copyAnnounceInto(query)
-    if (queryError) return this.respondToInvalidQuery(queryError)
-    if (
-      this.authenticator.passkeyMode !== PASSKEYS_OFF &&
-      this.rejectIfCredentialInvalid(query.credential, query.infoHashWords, 1)
+  ): number {
+    const { announceQuery: query, request, record, currentCodec: codec } = this
+    const queryError = codec === null ? query.parse(text, from, end) : codec.copyAnnounceInto(query)
+    if (queryError) return this.encodeFailure(outcomes.INVALID, queryError.message)
+    if (client === null) return this.encodeFailure(outcomes.NO_CLIENT_ADDRESS)
+    writeChangeRecord(record, query, client)
+    const wantsPeerIds = !query.compact && !query.noPeerId
+    this.setClient(client, query.credential)
+    this.setRecord(record, 0, query.numwant, wantsPeerIds)
+
+    const result = this.pipeline.announce(request)
+    if (result === outcomes.AWAIT_LEASE) return result
+    this.topTalkers?.recordAnnounce(
+      client.v6,
+      client.words,
+      query.infoHashWords,
+      this.talkerAction(client, result),
     )
-      return true
-    if (peer === null) {
-      options.httpCounters.refusedForwarded++
-      return this.respondWithFailure(NO_FORWARDED_ADDRESS_MESSAGE, 60, 'noClientAddress')
+    if (outcomes.isOutcome(result)) {
+      this.peerRefreshRing.publishToConsumer()
+      return this.encodeAnnounce(result, client, query.compact, wantsPeerIds)
     }
-    const denied = this.deniedNetworks.denies(peer.v6, peer.words)
-    this.topTalkers?.recordAnnounce(peer.v6, peer.words, query.infoHashWords, this.talkerAction(peer, denied))
-    if (denied) {
-      options.httpCounters.deniedNetwork++
-      return this.respondWithFailure('your network is denied here', 60, 'forbidden')
-    }
-    // Reload the cluster settings while they are still zero, as they are until the cluster is bootstrapped.
-    // Afterwards a timer reloads them every 50 ms.
-    if (this.settings.numwantMax === 0) this.settings = options.store.settings
-    const settings = this.settings
-    const kind = addressClassOf(peer)
-    if (kind !== PUBLIC_ADDRESS) options.httpCounters.privateAnnounces++
-    if (kind === BOGON_ADDRESS || (kind === PRIVATE_ADDRESS && settings.allowPrivate === 'off')) {
-      options.httpCounters.refusedAddress++
-      return this.respondWithFailure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
-    }
-    const passkeyNumber = this.authenticator.admittedCredentialNumber
-    writeChangeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
-    const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
-    const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS_PER_RESPONSE)
-    return this.executeAnnounce(peer, responder, numwant, nowMs)
-  }
-
-  /** Executes or forwards the current announce. Returns true if its response is ready. */
-  private executeAnnounce(
-    peer: ClientAddress,
-    responder: ResponseRecipient,
-    numwant: number,
-    nowMs: number,
-  ): boolean {
-    const { announceQuery: query, record, announcer, options } = this
-    const { peerWords16: peers } = this
-    const queue = options.shards?.queue
-    if (!this.hasLease || queue?.admitLocalAnnounce(record, CHANGE_INFO_HASH_OFFSET) === false)
-      return this.forwardCurrentAnnounce(peer, responder, numwant)
-    const handles = query.compact ? null : this.peerHandles
-    const decision = announcer.announce(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles)
-    if (queue?.servesAdmittedAnnounce === false) return this.forwardCurrentAnnounce(peer, responder, numwant)
-    if (decision === ANNOUNCE_DENIED) {
-      options.httpCounters.refusedAccess++
-      return this.respondWithFailure('unregistered torrent', 60, 'forbidden')
-    }
-    if (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT)
-      return this.commitOrShedChange(peer, responder, numwant, nowMs)
-    if (decision === ANNOUNCE_RENEWS_TIMESTAMP) this.queuePeerExpiryRefresh(announcer.encodedPeerRefresh)
-    this.respondToAnnounce(peer, query.compact, !query.noPeerId, this.intervalFor(record, 0))
-    return true
-  }
-
-  private forwardCurrentAnnounce(
-    client: ClientAddress,
-    responder: ResponseRecipient,
-    numwant: number,
-  ): boolean {
-    const { compact, noPeerId } = this.announceQuery
-    const announce = { responder, client, numwant, wantsCompactPeers: compact, wantsPeerIds: !noPeerId }
-    return this.forwardAnnounce(this.record, 0, announce, this.currentArrivedAtMs)
-  }
-
-  /** Forwards the announce whose change record is at words[at]. Returns true if it has failed already. */
-  private forwardAnnounce(
-    words: Int32Array,
-    at: number,
-    announce: DeferredAnnounce,
-    arrivedAtMs: number,
-  ): boolean {
-    const { shards, httpCounters } = this.options
-    const { responder, numwant, wantsCompactPeers, wantsPeerIds } = announce
-    const idsFlag = wantsPeerIds && !wantsCompactPeers ? records.WANTS_PEER_IDS_FLAG : 0
-    const options = (numwant << records.NUMWANT_SHIFT) | idsFlag | BOTH_ADDRESS_FAMILIES_MASK
-    const done = (response: Int32Array): void =>
-      this.respondLater(responder, () => this.respondToForwardedAnnounce(announce, response))
-    httpCounters.forwarded++
-    return (
-      shards?.announce(words, at, options, arrivedAtMs, done) !== true &&
-      this.failForwarded('tracker is busy')
-    )
-  }
-
-  private respondToForwardedAnnounce(announce: DeferredAnnounce, response: Int32Array): boolean {
-    const status = response[records.RESPONSE_STATUS]!
-    const detail = response[records.RESPONSE_DETAIL]!
-    if (status === records.STATUS_UNAUTHORIZED) return this.rejectIfUnauthorized(detail)
-    if (status === records.STATUS_DENIED) {
-      this.options.httpCounters.refusedAccess++
-      return this.respondWithFailure('unregistered torrent', 60, 'forbidden')
-    }
-    if (status !== records.STATUS_OK) {
-      const message = UNAVAILABLE_MESSAGES_BY_STATUS[status] ?? SHARD_UNAVAILABLE_MESSAGE
-      return this.failForwarded(message, status === records.STATUS_UNKNOWN ? 'unknown' : 'unavailable')
-    }
-    const peerCounts = response[records.RESPONSE_PEER_COUNTS]!
-    const [ipv4PeersWritten, ipv6PeersWritten] = [peerCounts & 0xffff, peerCounts >>> 16]
-    const body = Buffer.from(response.buffer, 0, response[0]! * 4).subarray(records.RESPONSE_HEADER_WORDS * 4)
-    const idsAt = records.peerWordCount(ipv4PeersWritten, ipv6PeersWritten) * 4
-    const ids = body.length > idsAt ? body.toString('latin1', idsAt).match(/.{20}/gs) : null
-    body.copy(this.peerBytes, 0, 0, idsAt)
-    Object.assign(this.announcer, swarmCountsOf(response), { ipv4PeersWritten, ipv6PeersWritten })
-    this.respondToAnnounce(announce.client, announce.wantsCompactPeers, ids ?? false, detail)
-    return true
-  }
-
-  private failForwarded(reason: string, cause: FailureKind = 'unavailable'): boolean {
-    this.options.httpCounters.forwardFailed++
-    return this.respondUnavailable(reason, cause)
-  }
-
-  /** Sends the deferred response that `build` sets, unless the client has disconnected. */
-  private respondLater(responder: ResponseRecipient, build: () => unknown): void {
-    if (responder.disconnected) this.options.httpCounters.clientDisconnected++
-    else {
-      this.currentRequestCodec = responder.codec
-      build()
-      responder.respond(this.lastResponseStatus, this.lastResponseBody)
-    }
-  }
-
-  /** Handles the current announce, which changes its swarm. Returns true if its response is ready. */
-  private commitOrShedChange(
-    client: ClientAddress,
-    responder: ResponseRecipient,
-    numwant: number,
-    nowMs: number,
-  ): boolean {
-    const { announceQuery: query, record, admission, announcer } = this
-    const { httpCounters } = this.options
-    const isStorable = query.port !== 0 || announcer.needsCommitWithoutPort(record, 0)
-    if (isStorable) {
-      admission?.beginBatch(nowMs, this.pendingChanges.usedSlotCount)
-      const verdict =
-        admission?.decide(record, 0, client.words[0]!, client.words[1]!, client.v6) ?? COMMIT_CHANGE
-      if (verdict === COMMIT_CHANGE) return this.queueAnnounceForCommit(client, responder, numwant, nowMs)
-      if (verdict === REJECT_CHANGE) {
-        httpCounters.rateLimited++
-        return this.respondUnavailable('too many announces, try again')
-      }
-      httpCounters.notStored++
-    } else httpCounters.portZero++
-    const handles = query.compact ? null : this.peerHandles
-    const peers = this.peerWords16
-    if (!announcer.buildResponse(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles))
-      return this.respondUnavailable('tracker is busy')
-    this.respondToAnnounce(
-      client,
-      query.compact,
-      !query.noPeerId,
-      isStorable ? SHED_REANNOUNCE_SECONDS : Infinity,
-    )
-    return true
-  }
-
-  private talkerAction({ v6, words }: ClientAddress, denied: boolean): number {
-    return denied
-      ? DENIED_NETWORK
-      : this.admission?.rateLimiter.isAddressLimited(words[0]!, words[1]!, v6) === true
-        ? ACTION_RATE_LIMITED
-        : ACTION_SERVED
-  }
-
-  /** Authenticates the request. Returns true if it is rejected, in which case the failure response is set. */
-  private rejectIfCredentialInvalid(
-    credential: PresentedCredential,
-    hashes: Int32Array,
-    count: number,
-  ): boolean {
-    this.currentRequestCodec?.copyCredentialInto(credential)
-    const verdict = this.authenticator.authenticate(credential, hashes, 0, count)
-    // Without a lease, this replica may not know the newest passkeys.
-    if (verdict !== AUTH_ACCEPTED && !this.hasLease)
-      return this.respondUnavailable('tracker has no leader now')
-    return this.rejectIfUnauthorized(verdict)
-  }
-
-  private rejectIfUnauthorized(verdict: number): boolean {
-    if (verdict === AUTH_ACCEPTED) return false
-    this.options.httpCounters.refusedPasskey++
-    return this.respondWithFailure(AUTH_FAILURE_MESSAGES[verdict]!, 60, 'unauthenticated')
-  }
-
-  private queueAnnounceForCommit(
-    client: ClientAddress,
-    responder: ResponseRecipient,
-    numwant: number,
-    nowMs: number,
-  ): boolean {
-    const { options, announceQuery } = this
-    if (options.servingState.diskFull) {
-      options.httpCounters.refusedFullDisk++
-      return this.respondUnavailable('tracker cannot store this now, try again')
-    }
-    const change: AnnounceAwaitingCommit = {
+    const announce: AnnounceAwaitingCommit = {
       responder,
       client,
-      numwant,
-      wantsCompactPeers: announceQuery.compact,
-      wantsPeerIds: !announceQuery.noPeerId,
+      numwant: request.numwant,
+      wantsCompactPeers: query.compact,
+      wantsPeerIds,
       submittedAtMs: nowMs,
       timedOut: false,
     }
-    if (!this.pendingChanges.tryAddChange(this.record, change)) {
-      options.httpCounters.pendingFull++
-      return this.respondUnavailable('tracker is busy')
+    if (result === outcomes.FORWARD) return this.forwardAnnounce(announce)
+    this.pendingChanges.tryAddChange(record, announce)
+    return result
+  }
+
+  private setCurrentRequest(kind: number, codec: RequestCodec | null): void {
+    this.currentKind = kind
+    this.currentCodec = codec
+  }
+
+  private setClient(client: ClientAddress | null, credential: PresentedCredential): void {
+    const { request } = this
+    if (this.pipeline.checksCredentials) this.currentCodec?.copyCredentialInto(credential)
+    request.credential = credential
+    request.address = client?.words ?? NO_ADDRESS
+    request.isIpv6 = client?.v6 === true
+  }
+
+  private setRecord(words: Int32Array, at: number, numwant: number, wantsPeerIds: boolean): void {
+    const { request } = this
+    request.words = words
+    request.at = at
+    request.numwant = numwant
+    request.peerHandles = wantsPeerIds ? this.peerHandles : null
+  }
+
+  private talkerAction({ v6, words }: ClientAddress, result: number): number {
+    if (result === outcomes.DENIED_NETWORK) return talkers.ACTION_DENIED
+    const isLimited = this.pipeline.admission?.rateLimiter.isAddressLimited(words[0]!, words[1]!, v6) === true
+    return isLimited ? talkers.ACTION_RATE_LIMITED : talkers.ACTION_SERVED
+  }
+
+  /** Forwards `request`. Returns FORWARD, or BUSY if it has failed already. */
+  private forwardAnnounce({ responder, client, wantsCompactPeers }: DeferredAnnounce): number {
+    const { shards, httpCounters } = this.options
+    const { request } = this
+    const encode = (response: Int32Array): number => {
+      const outcome = records.readAnnounceResponse(response, this.pipeline, this.peerWords, 0)
+      return this.encodeAnnounce(outcome, client, wantsCompactPeers, records.peerIdsOf(response) ?? false)
     }
-    options.httpCounters.pending++
-    return false
+    const done = (response: Int32Array): void =>
+      this.respondLater(ANNOUNCE_REQUEST, responder, () => encode(response))
+    const options = records.requestOptionsOf(request)
+    if (shards?.announce(request.words, request.at, options, request.arrivedMs, done) !== true)
+      return this.encodeFailure(outcomes.BUSY)
+    httpCounters.forwarded++
+    return outcomes.FORWARD
   }
 
-  private queuePeerExpiryRefresh(word: number): void {
-    if (this.peerExpiryRefreshRing.freeWordCount(1) < 1) {
-      this.options.httpCounters.refreshesDropped++
-      return
-    }
-    this.peerExpiryRefreshRing.push(word)
-    this.peerExpiryRefreshRing.publishToConsumer()
+  /** Sends the response that `encode` builds, unless it returns a step. */
+  private respondLater(kind: number, responder: ResponseRecipient, encode: () => number): void {
+    this.setCurrentRequest(kind, responder.codec)
+    if (outcomes.isOutcome(encode())) this.sendResponse(responder)
   }
 
-  /** Returns the interval, before jitter, for the announce whose change record is at `words[at]`. */
-  private intervalFor(words: Int32Array, at: number): number {
-    const { intervalSeconds } = this.options.servingState
-    return this.announcer.isClientLonely
-      ? this.lonelyPeers.intervalFor(words, at, intervalSeconds)
-      : intervalSeconds
+  private sendResponse(responder: ResponseRecipient): void {
+    if (responder.disconnected) this.options.httpCounters.clientDisconnected++
+    else responder.respond(this.lastResponseStatus, this.lastResponseBody)
   }
 
-  /** `peerIds` is the IDs of the selected peers, or true to read them from the table, or false for none. */
-  private respondToAnnounce(
+  /**
+   * Builds the response for an outcome, and returns the outcome. `peerIds` is the IDs of the selected peers,
+   * or true to read them from the table, or false for none.
+   */
+  private encodeAnnounce(
+    outcome: number,
     client: ClientAddress,
     compact: boolean,
     peerIds: boolean | readonly string[],
-    maxIntervalSeconds: number,
-  ): void {
-    const { announcer, peerBytes, options } = this
-    const { ipv4PeersWritten, ipv6PeersWritten } = announcer
-    const intervals = this.intervalJitter.nextJitteredIntervals(
-      options.servingState.intervalSeconds,
-      maxIntervalSeconds,
-      options.minIntervalSeconds,
-    )
-    options.httpCounters.responses++
-    this.lastResponseStatus = HTTP_OK
-    if (this.currentRequestCodec !== null) {
-      this.currentRequestCodec.onAnnounced(
-        announcer,
-        intervals,
-        client,
-        peerBytes,
-        ipv4PeersWritten,
-        ipv6PeersWritten,
-      )
-      return
+  ): number {
+    if (!outcomes.isSuccess(outcome)) return this.encodeFailure(outcome)
+    const { peerBytes, options } = this
+    const { announcer, intervalSeconds } = this.pipeline
+    const { ipv4PeersWritten: count4, ipv6PeersWritten: count6 } = announcer
+    const intervals = {
+      intervalSeconds,
+      minIntervalSeconds: Math.min(intervalSeconds, options.minIntervalSeconds),
     }
-    if (compact) {
-      const end4 = ipv4PeersWritten * 6
-      const peers6 =
-        ipv6PeersWritten === 0 ? '' : peerBytes.toString('latin1', end4, end4 + ipv6PeersWritten * 18)
-      this.lastResponseBody = compactAnnounceResponse(
-        announcer,
-        client.bencodedExternalIp,
-        intervals,
-        peerBytes.toString('latin1', 0, end4),
-        peers6,
-      )
-      return
+    const ip = client.bencodedExternalIp
+    let body = ''
+    if (this.currentCodec !== null)
+      this.currentCodec.onAnnounced(announcer, intervals, client, peerBytes, count4, count6)
+    else if (compact) {
+      const end4 = count4 * 6
+      const peers6 = count6 === 0 ? '' : peerBytes.toString('latin1', end4, end4 + count6 * 18)
+      body = compactAnnounceResponse(announcer, ip, intervals, peerBytes.toString('latin1', 0, end4), peers6)
+    } else {
+      const hasStoredIds = peerIds === true && options.store.buffers.limits.details
+      const storedIds = hasStoredIds ? this.selectedPeerIds(count4 + count6) : null
+      const ids = typeof peerIds === 'boolean' ? storedIds : peerIds
+      body = nonCompactAnnounceResponse(announcer, ip, intervals, peerBytes, 0, count4, count6, ids)
     }
-    const storedIds =
-      peerIds === true && options.store.buffers.limits.details
-        ? this.selectedPeerIds(ipv4PeersWritten + ipv6PeersWritten)
-        : null
-    const ids = typeof peerIds === 'boolean' ? storedIds : peerIds
-    this.lastResponseBody = nonCompactAnnounceResponse(
-      announcer,
-      client.bencodedExternalIp,
-      intervals,
-      peerBytes,
-      0,
-      ipv4PeersWritten,
-      ipv6PeersWritten,
-      ids,
-    )
+    return this.encodeSuccess(outcome, body)
   }
 
   /**
@@ -558,195 +311,122 @@ export class HttpTracker {
     const ids: (string | null)[] = []
     for (let i = 0; i < count; i++)
       ids.push(
-        this.announcer.copyPeerId(this.peerHandles[i]!, this.peerIdWords)
+        this.pipeline.announcer.copyPeerId(this.peerHandles[i]!, this.peerIdWords)
           ? this.peerIdBytes.toString('latin1', 0, 20)
           : null,
       )
     return ids
   }
 
-  private tryRespondToScrape(
+  /** Returns like `handleAnnounce`. */
+  private handleScrape(
     text: string,
     from: number,
     end: number,
     client: ClientAddress | null,
     responder: ResponseRecipient,
-  ): boolean {
-    const { scrapeQuery, options } = this
-    const queryError =
-      this.currentRequestCodec === null
-        ? scrapeQuery.parse(text, from, end)
-        : this.currentRequestCodec.copyScrapeInto(scrapeQuery)
-    const all = queryError === FULL_SCRAPE_DISABLED && options.fullScrape
-    if (queryError && !all) return this.respondToInvalidQuery(queryError)
-    if (
-      this.authenticator.passkeyMode !== PASSKEYS_OFF &&
-      this.rejectIfCredentialInvalid(
-        scrapeQuery.credential,
-        scrapeQuery.infoHashWords,
-        scrapeQuery.infoHashCount,
-      )
-    )
-      return true
-    if (this.isSharded) return this.forwardScrape(client, responder, all)
-    if (!all)
-      return this.respondToScrape(
-        scrapeQuery.infoHashBytes,
-        swarmCountsInRequestOrder(this.announcer, scrapeQuery),
-      )
-    const files = scrapeAllTorrents(this.announcer, options.store)
-    return this.respondWithScrapeBody(files && scrapeResponse(files, options.minIntervalSeconds))
+  ): number {
+    const { scrapeQuery: query, options, pipeline, currentCodec: codec } = this
+    const queryError = codec === null ? query.parse(text, from, end) : codec.copyScrapeInto(query)
+    const isFullScrape = queryError === FULL_SCRAPE_DISABLED && options.fullScrape
+    if (queryError && !isFullScrape) return this.encodeFailure(outcomes.INVALID, queryError.message)
+    this.setClient(client, query.credential)
+    const result = pipeline.admit(this.request, query.infoHashWords, 0, query.infoHashCount)
+    if (result !== outcomes.ADMITTED) return outcomes.isOutcome(result) ? this.encodeFailure(result) : result
+    if (pipeline.routes.isSharded) return this.forwardScrape(client, responder, isFullScrape)
+    if (!isFullScrape)
+      return this.encodeScrape(query.infoHashBytes, swarmCountsInRequestOrder(pipeline.announcer, query))
+    const files = scrapeAllTorrents(pipeline.announcer, options.store)
+    return this.encodeFullScrape(files && scrapeResponse(files, options.minIntervalSeconds))
   }
 
-  /**
-   * Forwards the current scrape to the shards that own its torrents. Returns true if it has failed already.
-   */
+  /** Forwards the current scrape to the shards that own its torrents. Returns FORWARD or a failure. */
   private forwardScrape(
     address: ClientAddress | null,
     responder: ResponseRecipient,
     isFullScrape: boolean,
-  ): boolean {
+  ): number {
+    const { shards, httpCounters } = this.options
+    const { hasLease, credentialNumber } = this.pipeline
     // The other shards do not check the credential of a full scrape, so this replica's passkeys must be
     // current.
-    if (isFullScrape && !this.hasLease) return this.respondUnavailable('tracker has no leader now')
-    const client = { address, credentialNumber: this.authenticator.admittedCredentialNumber }
+    if (isFullScrape && !hasLease) return this.encodeFailure(outcomes.NO_LEADER)
     const { infoHashWords, infoHashBytes, infoHashCount } = this.scrapeQuery
     const hashes = infoHashBytes.slice(0, infoHashCount * 20)
-    this.options.httpCounters.forwarded++
+    const respond = (encode: () => number): void => this.respondLater(SCRAPE_REQUEST, responder, encode)
+    httpCounters.forwarded++
     if (isFullScrape)
       this.shardedFullScrape!.body().then(
-        (body) => this.respondLater(responder, () => this.respondWithScrapeBody(body)),
-        () => this.respondLater(responder, () => this.failForwarded('a shard is unavailable, try again')),
+        (body) => respond(() => this.encodeFullScrape(body)),
+        () =>
+          respond(() => this.encodeFailure(outcomes.SHARD_UNAVAILABLE, 'a shard is unavailable, try again')),
       )
     else
-      void this.options
-        .shards!.scrape(infoHashWords, infoHashCount, client, this.currentArrivedAtMs)
-        .then((counts) => this.respondLater(responder, () => this.respondToScrape(hashes, counts)))
-    return false
+      void shards!
+        .scrape(infoHashWords, infoHashCount, { address, credentialNumber }, this.request.arrivedMs)
+        .then((counts) => respond(() => this.encodeScrape(hashes, counts)))
+    return outcomes.FORWARD
   }
 
   /**
    * Null counts belong to an unavailable shard. A BEP 48 response omits those torrents. A codec's response
    * is a list in request order, so it fails.
    */
-  private respondToScrape(infoHashBytes: Uint8Array, counts: readonly (SwarmCounts | null)[]): boolean {
-    const codec = this.currentRequestCodec
+  private encodeScrape(infoHashBytes: Uint8Array, counts: readonly (SwarmCounts | null)[]): number {
+    const { currentCodec: codec, options } = this
     const available = counts.filter((swarm) => swarm !== null)
     if (available.length < counts.length && (codec !== null || available.length === 0))
-      return this.failForwarded(SHARD_UNAVAILABLE_MESSAGE)
-    if (codec === null)
-      return this.respondWithScrapeBody(
-        scrapeResponse(countsByInfoHash(infoHashBytes, counts), this.options.minIntervalSeconds),
-      )
-    this.options.httpCounters.responses++
-    codec.onScraped(available)
-    return true
+      return this.encodeFailure(outcomes.SHARD_UNAVAILABLE)
+    codec?.onScraped(available)
+    const body =
+      codec === null
+        ? scrapeResponse(countsByInfoHash(infoHashBytes, counts), options.minIntervalSeconds)
+        : ''
+    return this.encodeSuccess(outcomes.SERVED, body)
   }
 
-  /** `body` is null if a full scrape has too many torrents. */
-  private respondWithScrapeBody(body: string | null): boolean {
-    if (body === null) {
-      this.options.httpCounters.refusedQuery++
-      return this.respondWithFailure(
-        'too many torrents for a full scrape: specify each info_hash',
-        0,
-        'invalid',
-      )
-    }
-    this.options.httpCounters.responses++
-    this.lastResponseStatus = HTTP_OK
-    this.lastResponseBody = body
-    return true
+  /** `body` is null if there are too many torrents. */
+  private encodeFullScrape(body: string | null): number {
+    return body === null
+      ? this.encodeFailure(outcomes.INVALID, 'too many torrents for a full scrape: specify each info_hash')
+      : this.encodeSuccess(outcomes.SERVED, body)
   }
 
   /**
    * Rejects new requests from now on. Announces that wait for their Raft commit still get their responses.
    */
   rejectNewRequests(): void {
-    this.stopping = true
+    this.pipeline.isStopping = true
   }
 
   /** Responds to every waiting announce for which the replica thread has reported a commit or a failure. */
-  respondAfterCommits(): void {
-    const retries = this.retrySequences
-    this.retrySequences = []
-    for (const sequence of retries) this.onAnnounceCommitResult(sequence, APPLIED)
-    this.pendingChanges.handleCommitResults(this.onAnnounceCommitResult)
+  respondAfterCommits(nowMs: number): void {
+    this.pipeline.beginBatch(nowMs)
+    for (const sequence of this.retrySequences.splice(0)) this.onCommitResult(sequence, APPLIED)
+    this.pendingChanges.handleCommitResults(this.onCommitResult)
   }
 
-  private readonly onAnnounceCommitResult = (sequence: number, outcome: number): void => {
-    const { pendingChanges, options } = this
-    const change = pendingChanges.pendingChangeAt(sequence)
-    if (change === null) return
-    if (change.timedOut || change.responder.disconnected) {
-      if (!change.timedOut) options.httpCounters.clientDisconnected++
-      pendingChanges.releaseSlot(sequence)
-      return
-    }
-    this.currentRequestCodec = change.responder.codec
-    if (outcome === APPLIED) {
-      if (!this.tryRespondAfterCommit(sequence, change)) return
-    } else if (outcome === MOVED) {
-      if (!this.forwardPendingAnnounce(sequence, change)) return
-    } else if (outcome === REFUSED) {
-      options.httpCounters.refusedFullDisk++
-      this.respondUnavailable('tracker cannot store this now, try again')
-    } else {
-      options.httpCounters.pendingUnknown++
-      this.respondUnavailable('tracker could not store this in time', 'unknown')
-    }
+  private readonly onCommitResult = (sequence: number, commitResult: number): void => {
+    const { pendingChanges, request } = this
+    const announce = pendingChanges.pendingChangeAt(sequence)
+    if (announce === null) return
+    if (announce.timedOut) return void pendingChanges.releaseSlot(sequence)
+    const { responder, client, numwant, wantsCompactPeers, wantsPeerIds } = announce
+    this.setCurrentRequest(ANNOUNCE_REQUEST, responder.codec)
+    this.setRecord(
+      pendingChanges.changeRing.words,
+      pendingChanges.changeRing.at(sequence),
+      numwant,
+      wantsPeerIds,
+    )
+    request.arrivedMs = announce.submittedAtMs
+    const result = this.pipeline.afterCommit(request, commitResult)
+    // The replica thread may be preempted in the middle of a write. The request timeout ends the retries.
+    if (result === outcomes.RETRY_READ) return void this.retrySequences.push(sequence)
     pendingChanges.releaseSlot(sequence)
-    change.responder.respond(this.lastResponseStatus, this.lastResponseBody)
-  }
-
-  /** Forwards an announce whose torrent has moved since it arrived. Returns true if it has failed already. */
-  private forwardPendingAnnounce(sequence: number, change: AnnounceAwaitingCommit): boolean {
-    const { changeRing } = this.pendingChanges
-    this.pendingChanges.releaseSlot(sequence)
-    return this.forwardAnnounce(changeRing.words, changeRing.at(sequence), change, change.submittedAtMs)
-  }
-
-  /**
-   * Builds the response to a committed announce. Returns false if it was forwarded, or if the replica thread
-   * kept modifying the swarm during the read; each event loop iteration then retries until the request
-   * timeout, because that thread may be preempted in the middle of a write.
-   */
-  private tryRespondAfterCommit(sequence: number, change: AnnounceAwaitingCommit): boolean {
-    const { changeRing } = this.pendingChanges
-    const handles = change.wantsCompactPeers ? null : this.peerHandles
-    const at = changeRing.at(sequence)
-    if (this.announcer.isTorrentDenied(changeRing.words, at)) {
-      this.options.httpCounters.refusedAccess++
-      this.respondWithFailure('unregistered torrent', 60, 'forbidden')
-    } else if (
-      this.announcer.buildResponse(
-        changeRing.words,
-        at,
-        change.numwant,
-        BOTH_ADDRESS_FAMILIES_MASK,
-        this.peerWords16,
-        0,
-        handles,
-      )
-    ) {
-      if (this.options.shards?.queue.servesTorrent(changeRing.words, at + CHANGE_INFO_HASH_OFFSET) === false)
-        return this.forwardPendingAnnounce(sequence, change)
-      const verdict =
-        this.authenticator.passkeyMode === PASSKEYS_OFF
-          ? AUTH_ACCEPTED
-          : this.authenticator.resultAfterCommit(changeRing.words, at, this.announcer.isClientInSwarm)
-      if (!this.rejectIfUnauthorized(verdict))
-        this.respondToAnnounce(
-          change.client,
-          change.wantsCompactPeers,
-          change.wantsPeerIds,
-          this.intervalFor(changeRing.words, at),
-        )
-    } else {
-      this.retrySequences.push(sequence)
-      return false
-    }
-    return true
+    if (result !== outcomes.FORWARD) this.encodeAnnounce(result, client, wantsCompactPeers, wantsPeerIds)
+    else if (this.forwardAnnounce(announce) === outcomes.FORWARD) return
+    this.sendResponse(responder)
   }
 
   /**
@@ -762,110 +442,73 @@ export class HttpTracker {
    * too long. Call several times per second.
    */
   processWaiting(nowMs: number): void {
-    const { servingState, httpCounters, requestTimeoutMs } = this.options
-    this.settings = this.options.store.settings
-    this.authenticator.refreshClock()
+    const { pipeline, requestsAwaitingLeader: waiting } = this
+    pipeline.beginBatch(nowMs)
     this.topTalkers?.halveCountsIfDue(nowMs)
-    this.admission?.reloadPeerLimit()
-    if (
-      this.requestsAwaitingLeader.length > 0 &&
-      (this.stopping || servingState.state === STOPPING || servingState.canServeReads(nowMs))
-    ) {
-      const waiting = this.requestsAwaitingLeader
-      this.requestsAwaitingLeader = []
-      for (const { announceOrScrape, announceQuery, client, responder, arrivedAtMs } of waiting) {
-        if (responder.disconnected) httpCounters.clientDisconnected++
-        else {
-          if (announceOrScrape === ANNOUNCE_REQUEST) httpCounters.announces--
-          else httpCounters.scrapes--
-          if (
-            this.tryRespondNow(
-              announceOrScrape,
-              announceQuery,
-              0,
-              announceQuery.length,
-              client,
-              responder,
-              nowMs,
-              arrivedAtMs,
-            )
-          )
-            responder.respond(this.lastResponseStatus, this.lastResponseBody)
-        }
-      }
-    }
-    let expired = 0
-    while (
-      expired < this.requestsAwaitingLeader.length &&
-      nowMs - this.requestsAwaitingLeader[expired]!.arrivedAtMs > requestTimeoutMs
+    for (const { kind, query, client, responder, arrivedAtMs } of pipeline.takeResumable(waiting))
+      if (responder.disconnected || pipeline.isExpired(arrivedAtMs))
+        this.respondLater(kind, responder, () => this.encodeFailure(outcomes.NO_LEADER))
+      else if (this.tryRespondNow(kind, query, 0, query.length, client, responder, nowMs, arrivedAtMs))
+        this.sendResponse(responder)
+    this.pendingChanges.abandonTimedOutChanges(nowMs, this.options.requestTimeoutMs, ({ responder }) =>
+      this.respondLater(ANNOUNCE_REQUEST, responder, () => this.encodeFailure(outcomes.COMMIT_UNKNOWN)),
     )
-      expired++
-    for (const { responder } of this.requestsAwaitingLeader.splice(0, expired)) {
-      httpCounters.waitingTimedOut++
-      if (responder.disconnected) continue
-      this.currentRequestCodec = responder.codec
-      this.respondUnavailable('tracker has no leader now')
-      responder.respond(this.lastResponseStatus, this.lastResponseBody)
-    }
-    this.pendingChanges.abandonTimedOutChanges(nowMs, requestTimeoutMs, ({ responder }) => {
-      httpCounters.pendingTimedOut++
-      if (responder.disconnected) return
-      this.currentRequestCodec = responder.codec
-      this.respondUnavailable('tracker could not store this in time', 'unknown')
-      responder.respond(this.lastResponseStatus, this.lastResponseBody)
-    })
   }
 
   /** Sets the failure response for a tracker request that was sent to the wrong path. */
   setWrongPathResponse(): void {
-    this.currentRequestCodec = null
-    this.options.httpCounters.refusedQuery++
-    this.respondWithFailure(
+    this.setCurrentRequest(ANNOUNCE_REQUEST, null)
+    this.encodeFailure(
+      outcomes.INVALID,
       'there is no tracker at this path: the announce URL ends in /announce',
-      0,
-      'invalid',
     )
   }
 
   /** Sets the failure response for a WebSocket whose client address the trusted proxy did not report. */
   setNoClientAddressResponse(): void {
-    this.currentRequestCodec = null
-    this.options.httpCounters.refusedForwarded++
-    this.respondWithFailure(NO_FORWARDED_ADDRESS_MESSAGE, 60, 'noClientAddress')
+    this.setCurrentRequest(ANNOUNCE_REQUEST, null)
+    this.encodeFailure(outcomes.NO_CLIENT_ADDRESS)
   }
 
   /** Sets the failure response for an address that is over its connection limit. */
   setConnectionLimitResponse(): void {
-    this.currentRequestCodec = null
-    this.respondUnavailable('too many connections from your address')
+    this.setFailureResponse(outcomes.BUSY, 'too many connections from your address')
   }
 
-  private respondToInvalidQuery({ message }: QueryError): boolean {
-    this.options.httpCounters.refusedQuery++
-    return this.respondWithFailure(message, 0, 'invalid')
-  }
-
-  /** Sets a permanent failure response. Its long interval keeps well-behaved clients from retrying soon. */
-  private respondWithFailure(reason: string, retryMinutes: number, cause: FailureKind): boolean {
-    this.currentRequestCodec?.onFailed(cause, reason)
-    const permanentSeconds = Math.max(
-      this.options.servingState.intervalSeconds,
-      PERMANENT_FAILURE_RETRY_SECONDS,
-    )
-    const seconds = cause === 'unauthenticated' ? AUTH_FAILURE_RETRY_SECONDS : permanentSeconds
+  private encodeSuccess(outcome: number, body: string): number {
+    this.options.httpCounters.responses++
     this.lastResponseStatus = HTTP_OK
-    this.lastResponseBody = bencodedFailureResponse(reason, seconds, retryMinutes)
-    return true
+    this.lastResponseBody = body
+    return this.count(outcome)
+  }
+
+  private encodeFailure(
+    outcome: number,
+    reason = this.pipeline.failureMessage(this.request, outcome),
+  ): number {
+    this.currentCodec?.onFailed(outcome, reason)
+    this.setFailureResponse(outcome, reason)
+    return this.count(outcome)
+  }
+
+  private count(outcome: number): number {
+    this.pipeline.requestCounts.add(this.currentKind, this.currentCodec === null ? HTTP : RPC, outcome)
+    return outcome
   }
 
   /**
-   * Sets a temporary failure response with status 503, because BitTorrent clients retry soonest after an HTTP
-   * error (docs/reference/http.md).
+   * A temporary failure gets status 503, because BitTorrent clients retry soonest after an HTTP error
+   * (docs/reference/http.md). The long interval of a permanent one keeps clients from retrying soon.
    */
-  private respondUnavailable(reason: string, cause: FailureKind = 'unavailable'): boolean {
-    this.currentRequestCodec?.onFailed(cause, reason)
-    this.lastResponseStatus = HTTP_UNAVAILABLE
-    this.lastResponseBody = bencodedFailureResponse(reason, UNAVAILABLE_RETRY_SECONDS, 1)
-    return true
+  private setFailureResponse(outcome: number, reason: string): void {
+    const isTemporary = outcomes.isTemporaryFailure(outcome)
+    const permanentSeconds =
+      outcome === outcomes.UNAUTHORIZED
+        ? AUTH_FAILURE_RETRY_SECONDS
+        : Math.max(this.options.servingState.intervalSeconds, PERMANENT_FAILURE_RETRY_SECONDS)
+    this.lastResponseStatus = isTemporary ? HTTP_UNAVAILABLE : HTTP_OK
+    this.lastResponseBody = isTemporary
+      ? bencodedFailureResponse(reason, UNAVAILABLE_RETRY_SECONDS, 1)
+      : bencodedFailureResponse(reason, permanentSeconds, outcome === outcomes.INVALID ? 0 : 60)
   }
 }

@@ -4,7 +4,6 @@
 
 import { BlockList, isIP } from 'node:net'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { classifyIpv4Address, classifyIpv6Address } from '../../../swarm/table/address.ts'
 
 /**
  * A client's address in network byte order: IPv4 in word 0, IPv6 in words 0-3. IPv4-mapped IPv6 addresses are
@@ -108,7 +107,3 @@ function stripPortAndBrackets(hop: string): string {
   if (v6 !== undefined) return v6.includes(':') ? v6 : ''
   return v4 ?? hop
 }
-
-/** Classifies a client's IP address as PUBLIC, PRIVATE or BOGON (not usable as a peer address). */
-export const addressClassOf = ({ v6, words }: ClientAddress): number =>
-  v6 ? classifyIpv6Address(words[0]!, words[1]!, words[2]!, words[3]!) : classifyIpv4Address(words[0]!)

@@ -1,6 +1,7 @@
 // UDP requests that wait for another shard. It remembers where their responses go, and joins the parts of a
 // scrape. The response leaves through the socket that received the request. Announces allocate nothing.
 
+import { SERVED } from '../../../announce/outcomes.ts'
 import { type ForwardQueue, QUEUE_ENTRIES, type ScrapeClient } from '../../../shard/forward/queue.ts'
 import * as records from '../../../shard/forward/records.ts'
 import { type Inbox, type Outbox, saveReplyAddress } from '../socket/slots.ts'
@@ -129,7 +130,7 @@ export class ForwardedRequests {
 
 function addScrapePart(scrape: PendingScrape, index: number, response: Int32Array): void {
   scrape.missingParts--
-  if (response[records.RESPONSE_STATUS] !== records.STATUS_OK) scrape.hasFailedPart = true
+  if (response[records.RESPONSE_STATUS] !== SERVED) scrape.hasFailedPart = true
   scrape.counts[index * 3] = swapBytes32(response[records.RESPONSE_SEEDERS]!)
   scrape.counts[index * 3 + 1] = swapBytes32(response[records.RESPONSE_COMPLETED]!)
   scrape.counts[index * 3 + 2] = swapBytes32(response[records.RESPONSE_LEECHERS]!)

@@ -11,7 +11,8 @@ import {
   encodeRequest,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { ChangeAdmission } from '../../../announce/ratelimit/admission.ts'
+import { announceCount, requestCountsOf } from '../../../announce/counts.case.ts'
+import type { OutcomeName } from '../../../announce/outcomes.ts'
 import { accessListChangeEntry } from '../../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
@@ -41,19 +42,14 @@ function setUpTracker(
   const replica = new LocalReplica(16 << 20, settings, options.storesPeerDetails)
   const changeRingBuffers = allocateFrontEndRings(options.pendingCount ?? 256, 256)
   replica.attachWorkerRings(changeRingBuffers)
-  const admission = new ChangeAdmission({
-    store: replica.store,
-    floodThreshold: 1,
-    maxPendingChanges: 256,
-    seed: 1,
-  })
-  admission.rateLimiter.admitAddress = () => false
   const bench = createPacketFixture(replica.storeBuffers, {
-    admission: options.isOverloaded === true ? admission : null,
+    floodThreshold: options.isOverloaded === true ? 1 : 0,
     changeRingBuffers,
     requestTimeoutMs: 3500,
     ...options,
   })
+  if (options.isOverloaded === true)
+    bench.packetHandler.pipeline.admission!.rateLimiter.admitAddress = () => false
   const connect = (from: string): Uint8Array => {
     const response = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), addressBytes(from), 1)
     return response!.slice(8, 16)
@@ -100,6 +96,8 @@ function setUpTracker(
 
 const counterValue = (bench: PacketHandlerFixture, name: UdpCounter): number =>
   bench.counts[UDP_COUNTER_NAMES.indexOf(name)]!
+const outcomeCount = (bench: PacketHandlerFixture, name: OutcomeName): number =>
+  announceCount(bench.packetHandler.pipeline, name)
 const errorMessageOf = (response: UdpResponse | null): string =>
   response?.kind === 'error' ? response.message : `no error: ${response?.kind}`
 
@@ -128,7 +126,7 @@ test('returns peers to a client with port 0 but does not store it', () => {
   assert.deepEqual(peers('5.6.7.9', { port: 0, infoHash: hashFromNumber(2) }), [])
   assert.equal(exchange('5.6.7.9', { port: 0, event: 3 })?.kind, 'announce')
   assert.deepEqual(peers('5.6.7.8', { port: 1, event: 0 }), [])
-  assert.equal(counterValue(bench, 'pending'), 2, 'the join with a port, and the leave')
+  assert.equal(outcomeCount(bench, 'committed'), 2, 'the join with a port, and the leave')
 })
 
 test('treats unknown events and `paused` as regular announces', () => {
@@ -143,7 +141,7 @@ test('responds to an unchanged re-announce without a commit, and queues at most 
   const { peers, bench, replica, commit } = setUpTracker()
   peers('5.6.7.8')
   replica.advanceClusterTime(1000)
-  assert.equal(counterValue(bench, 'pending'), 1)
+  assert.equal(outcomeCount(bench, 'committed'), 1)
   for (let bucket = 0; bucket < 3; bucket++) {
     for (let step = 0; step < 16; step++) replica.advanceClusterTime(1000)
     peers('5.6.7.8', { event: 0 })
@@ -151,21 +149,21 @@ test('responds to an unchanged re-announce without a commit, and queues at most 
     peers('5.6.7.8', { event: 0 })
     commit()
   }
-  assert.equal(counterValue(bench, 'pending'), 1)
-  assert.equal(counterValue(bench, 'refreshes'), 3)
+  assert.equal(outcomeCount(bench, 'committed'), 1)
+  assert.equal(bench.peerRefreshRing.tail, 3)
 })
 
 test('sends every announce with an event through the Raft log, because the local table may be stale', () => {
   const { exchange, bench, replica } = setUpTracker()
   const stopped = exchange('5.6.7.8', { event: 3 })
   assert.ok(stopped?.kind === 'announce' && stopped.leechers === 0)
-  assert.equal(counterValue(bench, 'pending'), 1)
+  assert.equal(outcomeCount(bench, 'committed'), 1)
   exchange('5.6.7.8', { event: 2 })
   exchange('5.6.7.8', { event: 2 })
   exchange('5.6.7.8', { event: 1, left: 0n })
   const again = exchange('5.6.7.8', { event: 1, left: 0n })
   assert.ok(again?.kind === 'announce' && again.seeders === 1)
-  assert.equal(counterValue(bench, 'pending'), 5)
+  assert.equal(outcomeCount(bench, 'committed'), 5)
   assert.equal(replica.store.readCounter('joins'), 1)
   assert.equal(replica.store.readCounter('completions'), 1)
 })
@@ -178,8 +176,8 @@ test('a client that sends a new key with every announce, like aria2, re-announce
     commit()
     for (let step = 0; step < 16; step++) replica.advanceClusterTime(1000)
   }
-  assert.equal(counterValue(bench, 'pending'), 1)
-  assert.equal(counterValue(bench, 'refreshes'), 49)
+  assert.equal(outcomeCount(bench, 'committed'), 1)
+  assert.equal(bench.peerRefreshRing.tail, 49)
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:6881'])
 })
 
@@ -194,9 +192,9 @@ test('after a torrent is put on the deny list, rejects an announce that awaited 
     /unregistered torrent/,
   )
   assert.match(errorMessageOf(exchange('5.6.7.9', { port: 2 })), /unregistered torrent/)
-  assert.equal(counterValue(bench, 'pending'), 2)
+  assert.equal(replica.processedChangeCount, 2)
   assert.match(errorMessageOf(exchange('5.6.7.8', { event: 3 })), /unregistered torrent/)
-  assert.equal(counterValue(bench, 'pending'), 3)
+  assert.equal(replica.processedChangeCount, 3)
   assert.equal(replica.store.readCounter('leaves'), 1)
 })
 
@@ -235,7 +233,7 @@ test('rejects and counts bogon addresses, and private addresses where they are d
     [off.bench, 2],
     [auto.bench, 4],
   ] as const)
-    assert.deepEqual([counterValue(bench, 'refusedAddress'), counterValue(bench, 'malformed')], [refused, 0])
+    assert.deepEqual([outcomeCount(bench, 'denied_address'), outcomeCount(bench, 'invalid')], [refused, 0])
 })
 
 test('returns a random announce interval between 90 and 100 % of the configured one', () => {
@@ -256,7 +254,7 @@ test('does not respond to a rate-limited leave or completion', () => {
   const { bench, bytes } = setUpTracker({}, { isOverloaded: true })
   for (const fields of [{ event: 1 }, { event: 3 }, { event: 3, port: 0 }])
     assert.equal(bench.handle(bytes('5.6.7.8', fields), addressBytes('5.6.7.8'), 1), null)
-  assert.deepEqual([counterValue(bench, 'rateLimited'), bench.pendingCount], [3, 0])
+  assert.deepEqual([outcomeCount(bench, 'rate_limited'), bench.pendingCount], [3, 0])
 })
 
 test('gives a rate-limited join a short, jittered interval', () => {
@@ -269,7 +267,7 @@ test('gives a rate-limited join a short, jittered interval', () => {
     )
     seen.add(response.intervalSeconds)
   }
-  assert.equal(counterValue(bench, 'notStored'), 200)
+  assert.equal(outcomeCount(bench, 'shed'), 200)
   assert.ok(seen.size > 20, `${seen.size} distinct intervals`)
 })
 
@@ -278,12 +276,12 @@ test('sends an error if a commit is rejected and nothing if its result is unknow
   const from = '5.6.7.8'
   const sendChange = (port: number) => bench.handle(bytes(from, { port }), addressBytes(from), 1)
   for (let port = 1; port <= 5; port++) assert.equal(sendChange(port), null)
-  assert.equal(counterValue(bench, 'pendingFull'), 2)
+  assert.equal(outcomeCount(bench, 'busy'), 2)
   assert.match(errorMessageOf(decode(from, bench.completeOldestPendingCommit(REFUSED))), /try again/)
   assert.equal(bench.completeOldestPendingCommit(COMMIT_OUTCOME_UNKNOWN), null)
   bench.beginBatch(3501, 1800)
   assert.equal(bench.completeOldestPendingCommit(APPLIED), null)
-  assert.equal(counterValue(bench, 'pendingTimedOut'), 1)
+  assert.equal(outcomeCount(bench, 'commit_unknown'), 2)
   assert.equal(bench.pendingCount, 0)
   for (let port = 1; port <= 3; port++) sendChange(port)
   assert.equal(bench.pendingCount, 3)
@@ -340,7 +338,7 @@ test('random datagrams cause no exception, oversized response or leaked pending 
     bench.replica.applyQueuedChanges()
     bench.bench.completeOldestPendingCommit(APPLIED)
   }
-  assert.ok(counterValue(bench.bench, 'committed') > 1000)
+  assert.ok(outcomeCount(bench.bench, 'committed') > 1000)
   assert.ok(counterValue(bench.bench, 'connects') + counterValue(bench.bench, 'badMagic') > 1000)
-  assert.ok(counterValue(bench.bench, 'scrapes') > 1000)
+  assert.ok(requestCountsOf(bench.bench.packetHandler.pipeline).scrapes.udp.served > 1000)
 })

@@ -18,8 +18,8 @@ test('finds each pending request by sequence number until it is completed, and n
       const model = new Map<number, number>()
       let next = first | 0
       for (const [add, pick] of list) {
-        if (add && !pending.isFull) {
-          pending.add(next, inbox, 0, 0, next ^ 0x55, 1, 1, 0)
+        if (add && pending.usedSlotCount < pending.capacity) {
+          pending.add(next, inbox, 0, 0, next ^ 0x55, 1, 0)
           model.set(next, next ^ 0x55)
           next = (next + 1) | 0
         } else if (!add && model.size > 0) {
@@ -32,8 +32,8 @@ test('finds each pending request by sequence number until it is completed, and n
         }
         for (const sequence of model.keys()) assert.ok(pending.slotOfSequence(sequence) >= 0)
         assert.equal(pending.slotOfSequence(next), -1, 'an unassigned sequence number has no slot')
-        assert.ok(pending.slotsInUse >= model.size && pending.slotsInUse <= 7)
-        if (model.size === 0) assert.equal(pending.slotsInUse, 0)
+        assert.ok(pending.usedSlotCount >= model.size && pending.usedSlotCount <= 7)
+        if (model.size === 0) assert.equal(pending.usedSlotCount, 0)
       }
     }),
   )

@@ -12,8 +12,6 @@ export class PendingCommits {
   declare readonly transactionIds: Int32Array
   /** For each pending announce, the number of peers that it requested. */
   declare readonly numwants: Int16Array
-  /** For each pending announce, the address family of the peers to return: 1 for IPv4, 2 for IPv6. */
-  declare readonly peerFamilyMasks: Uint8Array
   /** For each pending announce, the index of the worker's socket that received it. */
   declare readonly socketIndexes: Uint8Array
   declare readonly arrivedMs: Float64Array
@@ -47,7 +45,6 @@ export class PendingCommits {
     this.replyAddresses = new Int32Array(slots * this.wordsPerReplyAddress)
     this.transactionIds = new Int32Array(slots)
     this.numwants = new Int16Array(slots)
-    this.peerFamilyMasks = new Uint8Array(slots)
     this.socketIndexes = new Uint8Array(slots)
     this.arrivedMs = new Float64Array(slots)
     this.slotInUseFlags = new Uint8Array(slots)
@@ -59,12 +56,8 @@ export class PendingCommits {
   }
 
   /** Number of slots in use, from the oldest announce that is still pending to the newest. */
-  get slotsInUse(): number {
+  get usedSlotCount(): number {
     return (this.nextSequence - this.oldestSequence) | 0
-  }
-
-  get isFull(): boolean {
-    return ((this.nextSequence - this.oldestSequence) | 0) >= this.capacity
   }
 
   /**
@@ -78,14 +71,12 @@ export class PendingCommits {
     socket: number,
     transaction: number,
     want: number,
-    families: number,
     nowMs: number,
   ): void {
     const slot = sequence & this.slotMask
     saveReplyAddress(inbox, i, this.replyAddresses, slot * this.wordsPerReplyAddress)
     this.transactionIds[slot] = transaction
     this.numwants[slot] = want
-    this.peerFamilyMasks[slot] = families
     this.socketIndexes[slot] = socket
     this.arrivedMs[slot] = nowMs
     this.slotInUseFlags[slot] = 1
@@ -95,7 +86,7 @@ export class PendingCommits {
   /** Returns the slot of the announce with this sequence number, or -1 if it is not pending. */
   slotOfSequence(sequence: number): number {
     const slot = sequence & this.slotMask
-    return (sequence - this.oldestSequence) >>> 0 < this.slotsInUse && this.slotInUseFlags[slot] === 1
+    return (sequence - this.oldestSequence) >>> 0 < this.usedSlotCount && this.slotInUseFlags[slot] === 1
       ? slot
       : -1
   }

@@ -166,12 +166,12 @@ test('without a leader, queues multicast requests and drops them once another me
 test('drops multicast requests that are older than the request timeout', () => {
   const w = createProxiedWorker()
   assert.deepEqual(w.exchange(multicastRequest(connectRequest(1), 10_000 - 3501)), [])
-  assert.equal(w.count('waitingTimedOut'), 1)
+  assert.equal(w.count('connectsDropped'), 1)
   w.control.setLeaseUntil(0)
   w.exchange(multicastRequest(connectRequest(2), 9000))
   w.clock[0] = 12_501
   w.exchange()
-  assert.deepEqual([w.count('waitingTimedOut'), w.count('waitingNow')], [2, 0])
+  assert.deepEqual([w.count('connectsDropped'), w.count('waitingNow')], [2, 0])
 })
 
 test('drops the response to a multicast request if leadership ends before it is sent', () => {

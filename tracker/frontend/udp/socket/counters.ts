@@ -1,5 +1,5 @@
 // Counters of a UDP worker, in shared memory. The worker writes them, and the main thread reads them for
-// /metrics.
+// /metrics. The outcomes of announces and scrapes are counted in announce/counts.ts.
 
 /**
  * The meaning of each counter, in buffer order. Keys that end in `Now` are gauges, and the others only
@@ -9,31 +9,13 @@ export const UDP_COUNTER_HELP = {
   received: 'Datagrams received',
   responses: 'Responses passed to the kernel',
   connects: 'Connect requests',
-  announces: 'Announce requests',
-  scrapes: 'Scrape requests',
+  connectsDropped: 'Connect requests that waited too long for a leader, or found their queue full (dropped)',
   errors: 'Error responses',
   tooShort: 'Datagrams shorter than 16 bytes (dropped)',
   badMagic: 'Connect requests without the BEP 15 protocol_id (dropped)',
   badConnectionId: 'Requests whose connection ID is invalid, expired or for another address (dropped)',
-  malformed: 'Truncated requests with a valid connection ID. They get an error response',
   badAction: 'Requests with a valid connection ID and an unknown action. They get an error response',
-  denied: 'Announces for an info_hash that the access lists forbid. They get an error response',
-  refusedPasskey: 'Announces and scrapes with a missing or invalid passkey. They get an error response',
-  refusedAddress:
-    'Announces from a bogon address, or from a private one while those are disabled. They get an error response',
-  privateAnnounces: 'Announces from non-public addresses: private, loopback, link-local or unroutable',
-  refreshes: 'Refreshes passed to the replica thread',
-  refreshesDropped: "Refreshes dropped because the ring was full. The peer's next announce makes up for them",
-  pending: 'Announces that waited for their change to be committed',
-  committed: 'Waiting announces that were committed and got a response',
-  refused: 'Waiting announces whose change was rejected. They get an error response',
-  unknown: 'Waiting announces whose outcome is unknown. They get no response',
-  pendingTimedOut: 'Waiting announces whose outcome arrived after the request timeout. They get no response',
-  pendingFull: 'Announces dropped because too many were waiting for a commit',
   waited: 'Requests that waited for a leader',
-  waitingFull: 'Requests dropped because too many were waiting for a leader',
-  waitingTimedOut: 'Requests dropped because no leader appeared within the request timeout',
-  expired: 'Requests dropped because they may have waited in a buffer for longer than the request timeout',
   leaseLost: 'Responses dropped because the lease expired between building and sending them',
   busySwarms: 'Announces whose swarm changed during every read attempt. They are treated as changes',
   sendErrors: 'Responses that the kernel rejected with an error specific to that datagram',
@@ -53,11 +35,7 @@ export const UDP_COUNTER_HELP = {
   deprioritized: 'Datagrams from heavy senders that were deferred until other clients had been served',
   backlogDropped:
     'Datagrams from the heaviest senders that did not fit into the backlog or waited there for the request timeout (dropped)',
-  notStored: 'Rate-limited anonymous joins. They get peers and a short interval but are not stored',
-  rateLimited: 'Rate-limited leaves, completions and announces with a passkey (dropped)',
   forwarded: 'Announces and scrapes passed to the shard that owns their torrent',
-  forwardFailed:
-    'Forwarded requests without a response, because their shard was unavailable, busy or rate-limited them',
   multicastOtherShard: 'Datagrams to the multicast group to which another shard responds (dropped)',
   pendingNow: 'Announces currently waiting for a commit',
   waitingNow: 'Requests currently waiting for a leader',
@@ -73,30 +51,13 @@ const COUNTER_INDEX = Object.fromEntries(UDP_COUNTER_NAMES.map((name, i) => [nam
 export const DATAGRAMS_RECEIVED = COUNTER_INDEX.received
 export const RESPONSES = COUNTER_INDEX.responses
 export const CONNECTS = COUNTER_INDEX.connects
-export const ANNOUNCES = COUNTER_INDEX.announces
-export const SCRAPES = COUNTER_INDEX.scrapes
+export const DROPPED_CONNECTS = COUNTER_INDEX.connectsDropped
 export const ERRORS = COUNTER_INDEX.errors
 export const DATAGRAMS_TOO_SHORT = COUNTER_INDEX.tooShort
 export const BAD_PROTOCOL_ID = COUNTER_INDEX.badMagic
 export const BAD_CONNECTION_ID = COUNTER_INDEX.badConnectionId
-export const TRUNCATED_REQUESTS = COUNTER_INDEX.malformed
 export const BAD_ACTION = COUNTER_INDEX.badAction
-export const DENIED_TORRENT_ANNOUNCES = COUNTER_INDEX.denied
-export const REJECTED_PASSKEY = COUNTER_INDEX.refusedPasskey
-export const REJECTED_ADDRESS = COUNTER_INDEX.refusedAddress
-export const PRIVATE_IP_ANNOUNCES = COUNTER_INDEX.privateAnnounces
-export const PEER_REFRESHES_QUEUED = COUNTER_INDEX.refreshes
-export const PEER_REFRESHES_DROPPED = COUNTER_INDEX.refreshesDropped
-export const COMMITS_AWAITED = COUNTER_INDEX.pending
-export const ANNOUNCES_COMMITTED = COUNTER_INDEX.committed
-export const REJECTED_CHANGES = COUNTER_INDEX.refused
-export const UNKNOWN_COMMIT_RESULTS = COUNTER_INDEX.unknown
-export const COMMIT_TIMEOUTS = COUNTER_INDEX.pendingTimedOut
-export const DROPPED_COMMIT_QUEUE_FULL = COUNTER_INDEX.pendingFull
 export const WAITED_FOR_LEADER = COUNTER_INDEX.waited
-export const DROPPED_LEADER_QUEUE_FULL = COUNTER_INDEX.waitingFull
-export const LEADER_WAIT_TIMEOUTS = COUNTER_INDEX.waitingTimedOut
-export const EXPIRED_REQUESTS = COUNTER_INDEX.expired
 export const RESPONSES_DROPPED_LEASE_LOST = COUNTER_INDEX.leaseLost
 export const SWARM_READ_CONFLICTS = COUNTER_INDEX.busySwarms
 export const SEND_ERRORS = COUNTER_INDEX.sendErrors
@@ -112,10 +73,7 @@ export const MULTICAST_BEFORE_LEADERSHIP = COUNTER_INDEX.multicastStale
 export const DENIED_NETWORK = COUNTER_INDEX.deniedNetwork
 export const HEAVY_SENDER_DEFERRED = COUNTER_INDEX.deprioritized
 export const HEAVY_SENDER_DROPPED = COUNTER_INDEX.backlogDropped
-export const RATE_LIMITED_NOT_STORED = COUNTER_INDEX.notStored
-export const RATE_LIMITED_DROPPED = COUNTER_INDEX.rateLimited
 export const FORWARDED = COUNTER_INDEX.forwarded
-export const FORWARD_FAILURES = COUNTER_INDEX.forwardFailed
 export const MULTICAST_FOR_OTHER_SHARD = COUNTER_INDEX.multicastOtherShard
 export const AWAITING_COMMIT_GAUGE = COUNTER_INDEX.pendingNow
 export const AWAITING_LEADER_GAUGE = COUNTER_INDEX.waitingNow

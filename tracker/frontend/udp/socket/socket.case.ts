@@ -13,6 +13,7 @@ import {
   type UdpResponse,
   type UdpScrapeResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
+import { announceCount, requestCountsOf } from '../../../announce/counts.case.ts'
 import { changeDeniedNetworks } from '../../../swarm/table/networks.ts'
 import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../../threads/producer.ts'
@@ -168,8 +169,8 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     for (const response of responses) assert.equal(response.kind, 'announce')
     const scraped = await clients[0]!.scrape([infoHash])
     assert.equal(scrapeCountsOf(scraped)[0]!.leechers, 500)
-    assert.equal(w.workers.counters().announces, 1000)
-    assert.equal(w.workers.counters().committed, 1000)
+    assert.equal(announceCount(w.workers), 1000)
+    assert.equal(announceCount(w.workers, 'committed'), 1000)
     const full = await clients[1]!.announce({ infoHash, port: 9, numWant: 10_000 })
     assert.equal(peersOf(full).length, 196, 'the number of peers that fit in 1,200 bytes')
     assert.deepEqual(peersOf(await clients[1]!.announce({ infoHash, port: 9, numWant: 0 })), [])
@@ -204,7 +205,9 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     other.sendRaw(other.announceBytes({ infoHash }, 5))
     assert.ok(await other.receivesNoResponse(), 'a connection ID is valid only for its own address')
     await waitForCounter(w, 'badConnectionId', 3)
-    const { tooShort, badMagic, badConnectionId, malformed, badAction, errors } = w.workers.counters()
+    const { tooShort, badMagic, badConnectionId, badAction, errors } = w.workers.counters()
+    const { announces, scrapes } = requestCountsOf(w.workers)
+    const malformed = announces.udp.invalid + scrapes.udp.invalid
     assert.deepEqual(
       { tooShort, badMagic, badConnectionId, malformed, badAction, errors },
       { tooShort: 2, badMagic: 1, badConnectionId: 3, malformed: 2, badAction: 1, errors: 3 },
@@ -243,7 +246,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     while (w.workers.counters().waited < 1) await new Promise(setImmediate)
     for (let i = 0; i < 10; i++)
       c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(7), port: 3000 + i }, 500 + i))
-    while (w.workers.counters().waitingFull < 3) await new Promise(setImmediate)
+    while (announceCount(w.workers, 'no_leader') < 3) await new Promise(setImmediate)
     assert.deepEqual(order, ['connect'])
     while (w.workers.counters().waitingNow !== 8) await new Promise(setImmediate)
     const responses = Promise.all([500, 501, 502, 503, 504, 505, 506].map((t) => c.waitForResponse(t)))
@@ -292,15 +295,15 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     assert.match(refused.kind === 'error' ? refused.message : '', /try again/)
     w.replica.commitResultToReport = COMMIT_OUTCOME_UNKNOWN
     c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(9) }, 1))
-    while (w.workers.counters().unknown < 1) await new Promise(setImmediate)
+    while (announceCount(w.workers, 'commit_unknown') < 1) await new Promise(setImmediate)
     assert.ok(await c.receivesNoResponse())
     w.replica.commitResultToReport = 1
     w.replica.commitsPaused = true
     for (let i = 0; i < 5; i++)
       c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(9), port: 4000 + i }, 10 + i))
     assert.ok(await c.receivesNoResponse(), 'announces get no response while commits are paused')
-    await waitForCounter(w, 'pendingFull', 2)
-    assert.equal(w.workers.counters().pendingFull, 2, 'the capacity is one less than the ring size')
+    while (announceCount(w.workers, 'busy') < 2) await new Promise(setImmediate)
+    assert.equal(announceCount(w.workers, 'busy'), 2, 'the capacity is one less than the ring size')
     while (w.workers.counters().pendingNow !== 3) await new Promise(setImmediate)
     const responses = Promise.all([10, 11, 12].map((transaction) => c.waitForResponse(transaction)))
     w.replica.commitsPaused = false
@@ -319,7 +322,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
     await new Promise((resolve) => setTimeout(resolve, 5))
     w.replica.commitsPaused = false
-    while (w.workers.counters().pendingTimedOut < 1) await new Promise(setImmediate)
+    while (announceCount(w.workers, 'commit_unknown') < 1) await new Promise(setImmediate)
     assert.ok(await c.receivesNoResponse())
     while (w.workers.counters().pendingNow !== 0) await new Promise(setImmediate)
     assert.equal(

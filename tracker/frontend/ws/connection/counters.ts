@@ -1,5 +1,5 @@
 // Counters of the WebSocket front end, with their help text. Every limit has a counter. None is broken down
-// by client or torrent.
+// by client or torrent. The outcomes of announces and scrapes are counted in announce/counts.ts.
 
 export const WEB_COUNTERS = {
   sockets: 'WebSockets opened',
@@ -8,25 +8,9 @@ export const WEB_COUNTERS = {
   closedProtocolError: 'WebSockets closed for an invalid frame or an oversized message',
   messages: 'Messages received',
   paused: 'Times that reading from a client was paused by its rate limit',
-  refusedMessages: 'Malformed messages',
-  announces: 'Announces received',
-  scrapes: 'Scrapes received',
   responses: 'Successful responses to announces and scrapes',
-  refusedAccess: 'Announces rejected by the allow list or deny list',
-  refusedPasskey: 'Announces and scrapes rejected for a missing or invalid passkey',
-  refusedPeerLimit: 'Announces rejected by the per-replica or per-connection peer limit',
-  refusedFlood: 'Announces rejected by the rate limit',
-  refusedFullDisk: 'Changes rejected because they cannot be stored now',
-  pending: 'Changes that waited to be committed',
-  pendingFull: 'Changes rejected because too many were waiting to be committed',
-  pendingTimedOut: 'Changes that timed out; they may still be applied',
-  pendingUnknown: 'Changes that were appended to the log but whose outcome is unknown',
   waited: 'Messages that waited for a leader',
-  waitingFull: 'Requests rejected because too many were waiting for a leader',
-  waitingTimedOut: 'Requests that timed out waiting for a leader',
-  expired: 'Messages rejected because they may have waited in a buffer for longer than the request timeout',
   forwarded: 'Messages passed to the shard that owns their torrent',
-  forwardFailed: 'Requests rejected because the shard that owns their torrent was unavailable',
   offers: 'WebRTC offers received',
   answers: 'WebRTC answers received',
   deliveredLocally: 'Offers and answers delivered to a browser on this replica',
@@ -34,7 +18,6 @@ export const WEB_COUNTERS = {
   relaysReceived: 'Offers and answers received from another replica',
   undelivered: 'Offers and answers that could not be delivered',
   restored: 'Browser peers stored again because they were missing from the table',
-  refreshesDropped: 'Refreshes dropped because the ring buffer was full; the next announce makes up for them',
 } as const
 
 type WebCounter = keyof typeof WEB_COUNTERS

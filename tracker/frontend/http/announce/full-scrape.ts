@@ -1,26 +1,13 @@
-// The parts of the HTTP front end that involve other shards: the failures of forwarded announces, and the
-// full scrape over all shards.
+// The full scrape over all shards.
 
 import type { ShardClient } from '../../../shard/forward/client.ts'
 import { callAllShards, servedSlotsOf } from '../../../shard/forward/fan-out.ts'
-import * as records from '../../../shard/forward/records.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { type SwarmCounts, scrapeResponse } from './responses.ts'
 import { MAX_FULL_SCRAPE_TORRENTS, scrapeAllTorrents } from './scrape.ts'
 
 const FULL_SCRAPE_SERVICE = 'full-scrape'
-
-export const SHARD_UNAVAILABLE_MESSAGE = 'the shard of this torrent is unavailable, try again'
-
-/** The message of each status that gets a 503. */
-export const UNAVAILABLE_MESSAGES_BY_STATUS: Readonly<Record<number, string>> = {
-  [records.STATUS_REFUSED]: 'tracker cannot store this now, try again',
-  [records.STATUS_RATE_LIMITED]: 'too many announces, try again',
-  [records.STATUS_BUSY]: 'tracker is busy',
-  [records.STATUS_UNAVAILABLE]: SHARD_UNAVAILABLE_MESSAGE,
-  [records.STATUS_UNKNOWN]: 'tracker could not store this in time',
-}
 
 /** One shard's part: the slots that it serves, and their torrents. `files` is null if there are too many. */
 type FullScrapePart = { readonly slots: number[]; readonly files: [string, SwarmCounts][] | null }

@@ -1,0 +1,321 @@
+// What happens to an announce, for every protocol and for forwarded requests. A front end decodes a request,
+// calls `announce`, and either encodes the outcome or takes the step that it gets instead (outcomes.ts).
+//
+//   admit        shutdown, deadline, read lease, denied networks, credential (also for scrapes)
+//   announce     peer address, routing, access lists, lookup in the swarm
+//   admitChange  port 0, rate limit, full disk, full queue
+//   afterCommit  result of the commit, then routing, access lists and credential again
+//
+// Each front end has its own pipeline. It has no sockets or timers, and allocates only failure messages.
+
+import { PASSKEYS_OFF } from '../swarm/credentials/credentials.ts'
+import * as announces from '../swarm/queries/announce.ts'
+import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
+import * as addresses from '../swarm/table/address.ts'
+import * as change from '../swarm/table/change.ts'
+import type { DeniedNetworks } from '../swarm/table/networks.ts'
+import { defaultNumwantOf, maxNumwantOf, rejectsPrivateIps } from '../swarm/table/settings.ts'
+import type { Store } from '../swarm/table/store.ts'
+import { APPLIED, MOVED, REFUSED } from '../threads/outcome.ts'
+import type { WordRing } from '../threads/ring.ts'
+import { type SharedReplicaState, STOPPING } from '../threads/state.ts'
+import { Authenticator } from './auth/authenticator.ts'
+import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES, MISSING_CREDENTIAL } from './auth/rejections.ts'
+import { RequestCounts } from './counts.ts'
+import * as outcomes from './outcomes.ts'
+import { ChangeAdmission, COMMIT_CHANGE, REJECT_CHANGE } from './ratelimit/admission.ts'
+import { LonelyPeerIntervals } from './ratelimit/lonely-peers.ts'
+import type { AnnounceRequest } from './request.ts'
+
+const { ANNOUNCE_DENIED, ANNOUNCE_NO_UPDATE, ANNOUNCE_READ_CONFLICT, ANNOUNCE_RENEWS_TIMESTAMP } = announces
+const { BOGON_ADDRESS, PUBLIC_ADDRESS, classifyIpv4Address, classifyIpv6Address } = addresses
+const { CHANGE_INFO_HASH_OFFSET, HAS_PASSKEY_FLAG, HAS_PEER_DETAILS_FLAG, isWebPeer } = change
+const { ADMITTED, FORWARD, RETRY_READ, SERVED, SHED } = outcomes
+
+/** Maximum announce interval, in seconds, for a client whose join was shed. */
+const SHED_REANNOUNCE_SECONDS = 300
+/** Maximum announce interval of a browser, in seconds. It meets other peers only through announces. */
+const MAX_WEB_INTERVAL_SECONDS = 120
+
+export type PipelineOptions = {
+  readonly store: Store
+  readonly servingState: SharedReplicaState
+  /** The front end's queue of uncommitted changes. */
+  readonly commitQueue: { readonly capacity: number; readonly usedSlotCount: number }
+  /** The front end must publish this ring. */
+  readonly peerRefreshRing: WordRing
+  /** Maximum age of a request, in milliseconds. */
+  readonly requestTimeoutMs: number
+  /** Changes per second above which the busiest senders are limited. 0 or absent disables rate limiting. */
+  readonly floodThreshold?: number
+  readonly seed: number
+  /** Absent if requests from denied networks do not reach the front end. */
+  readonly deniedNetworks?: DeniedNetworks
+  readonly announcer?: announces.Announcer
+  readonly requestCounts?: RequestCounts
+}
+
+export class AnnouncePipeline {
+  /** After a success, holds the swarm's counts and the number of peers in the response. */
+  readonly announcer: announces.Announcer
+  /** After a success, the interval for the client in seconds. */
+  intervalSeconds = 0
+  /** After UNAUTHORIZED, the reason (auth/rejections.ts). */
+  authFailure = AUTH_ACCEPTED
+  /** After `admit`, the number of the request's passkey or client key, or 0. */
+  credentialNumber = 0
+  /** True if this replica had a read lease when the batch began. */
+  hasLease = false
+  /** False if passkeys are off, so that front ends need not decode credentials. */
+  checksCredentials = false
+  /** A front end sets this when it stops before its replica, to reject new requests. */
+  isStopping = false
+  readonly requestCounts: RequestCounts
+  readonly routes: ShardRoutes
+  readonly admission: ChangeAdmission | null
+  private readonly options: PipelineOptions
+  private readonly authenticator: Authenticator
+  private readonly lonelyPeers: LonelyPeerIntervals
+  private readonly deniedNetworks: DeniedNetworks | null
+  private readonly controlWords: Int32Array
+  private readonly storesPeerDetails: boolean
+  private nowMs = 0
+  private normalIntervalSeconds = 0
+  private jitterState: number
+
+  constructor(options: PipelineOptions) {
+    const { store, seed, floodThreshold = 0 } = options
+    this.options = options
+    this.announcer = options.announcer ?? new announces.Announcer(store, seed)
+    this.requestCounts = options.requestCounts ?? new RequestCounts()
+    this.routes = new ShardRoutes(store)
+    const maxPendingChanges = options.commitQueue.capacity
+    this.admission =
+      floodThreshold === 0
+        ? null
+        : new ChangeAdmission({ store, floodThreshold, maxPendingChanges, seed: seed | 1 })
+    this.authenticator = new Authenticator(store)
+    this.lonelyPeers = new LonelyPeerIntervals(options.servingState, seed)
+    this.deniedNetworks = options.deniedNetworks ?? null
+    this.controlWords = store.controlWords
+    this.storesPeerDetails = store.buffers.limits.details
+    this.jitterState = ~seed | 1
+  }
+
+  /** Sets the time and reads the replica's state. Call before each request or batch of requests. */
+  beginBatch(nowMs: number): void {
+    const { servingState, commitQueue } = this.options
+    this.nowMs = nowMs
+    this.hasLease = servingState.canServeReads(nowMs)
+    this.normalIntervalSeconds = servingState.intervalSeconds
+    this.checksCredentials = this.authenticator.passkeyMode !== PASSKEYS_OFF
+    if (this.checksCredentials) this.authenticator.refreshClock()
+    this.deniedNetworks?.reloadIfChanged()
+    this.admission?.reloadPeerLimit()
+    this.admission?.beginBatch(nowMs, commitQueue.usedSlotCount)
+  }
+
+  /**
+   * Removes and returns the requests that got AWAIT_LEASE and need not wait any longer. `waiting` is in order
+   * of arrival.
+   */
+  takeResumable<T extends { readonly arrivedAtMs: number }>(waiting: T[]): T[] {
+    if (this.hasLease || this.rejectsNewRequests) return waiting.splice(0)
+    const firstKept = waiting.findIndex(({ arrivedAtMs }) => !this.isExpired(arrivedAtMs))
+    return waiting.splice(0, firstKept < 0 ? waiting.length : firstKept)
+  }
+
+  private get rejectsNewRequests(): boolean {
+    return this.isStopping || (!this.hasLease && this.options.servingState.state === STOPPING)
+  }
+
+  /**
+   * True if a request is past its deadline. Its client may have retried at another replica and moved on, and
+   * serving the request would undo that.
+   */
+  isExpired(arrivedMs: number): boolean {
+    return this.nowMs - arrivedMs > this.options.requestTimeoutMs
+  }
+
+  /**
+   * Checks a request for the `count` info_hashes at hashes[at]. Returns ADMITTED, AWAIT_LEASE or a failure.
+   * A replica of a sharded cluster admits requests without a lease, because it can forward them.
+   */
+  admit(request: AnnounceRequest, hashes: Int32Array, at: number, count: number): number {
+    if (this.rejectsNewRequests) return outcomes.SHUTTING_DOWN
+    if (this.isExpired(request.arrivedMs)) return outcomes.EXPIRED
+    if (!this.hasLease && !this.routes.isSharded) return outcomes.AWAIT_LEASE
+    if (this.deniedNetworks?.denies(request.isIpv6, request.address, request.addressAt) === true)
+      return outcomes.DENIED_NETWORK
+    this.credentialNumber = 0
+    if (!this.checksCredentials) return ADMITTED
+    const { authenticator } = this
+    const { credential } = request
+    // The forwarding replica may have had no lease and out-of-date passkeys.
+    const verdict =
+      credential === null
+        ? authenticator.reauthenticateChange(request.words, request.at)
+        : authenticator.authenticate(credential, hashes, at, count)
+    if (credential !== null) this.credentialNumber = authenticator.lastAdmittedCredentialId
+    if (verdict === AUTH_ACCEPTED) return ADMITTED
+    if (verdict === MISSING_CREDENTIAL && request.mayLeaveWithoutPasskey) return ADMITTED
+    // Without a lease, this replica may not know the newest passkeys.
+    return this.hasLease ? this.unauthorized(verdict) : outcomes.NO_LEADER
+  }
+
+  /** Returns an outcome, or the step AWAIT_LEASE, AWAIT_COMMIT, FORWARD or RETRY_READ. */
+  announce(request: AnnounceRequest): number {
+    const { announcer, routes } = this
+    const { words, at } = request
+    const hashAt = at + CHANGE_INFO_HASH_OFFSET
+    const admitted = this.admit(request, words, hashAt, 1)
+    if (admitted !== ADMITTED) return admitted
+    if (request.credential !== null) {
+      // A browser is listed without its address.
+      if (!isWebPeer(words[at]!) && !this.admitsAddress(request)) return outcomes.DENIED_ADDRESS
+      this.completeRecord(words, at)
+    }
+    const wanted = request.numwant < 0 ? defaultNumwantOf(this.controlWords) : request.numwant
+    request.numwant = Math.min(wanted, maxNumwantOf(this.controlWords), request.maxPeers)
+
+    const slot = routes.isSharded ? routes.slotOf(words, hashAt) : -1
+    if (slot >= 0) {
+      if (!this.hasLease || !routes.serves(slot)) return FORWARD
+      routes.countRequest(slot, words, hashAt)
+    }
+    if (request.mayLeaveWithoutPasskey && this.authenticator.lacksRequiredPasskey(words[at]!)) {
+      if (!this.selectPeers(request)) return outcomes.BUSY
+      if (!announcer.isClientInSwarm) return this.unauthorized(MISSING_CREDENTIAL)
+    }
+    const { numwant, families, peers, peersAt, peerHandles } = request
+    const decision = announcer.announce(words, at, numwant, families, peers, peersAt, peerHandles)
+    // The slot may have moved while its swarm was read.
+    if (slot >= 0 && !routes.serves(slot)) return FORWARD
+
+    if (decision === ANNOUNCE_DENIED) return outcomes.DENIED_TORRENT
+    if (decision === ANNOUNCE_RENEWS_TIMESTAMP) this.queuePeerRefresh(announcer.encodedPeerRefresh)
+    else if (decision === ANNOUNCE_READ_CONFLICT && request.mayRetryRead) return RETRY_READ
+    else if (decision !== ANNOUNCE_NO_UPDATE) return this.admitChange(request)
+    return this.succeed(request, SERVED)
+  }
+
+  /** Decides whether an announce that may change its swarm is committed. */
+  private admitChange(request: AnnounceRequest): number {
+    const { servingState, commitQueue } = this.options
+    const { words, at, address, addressAt, isIpv6 } = request
+    if (change.hasPortZero(words[at]!) && !this.announcer.needsCommitWithoutPort(words, at))
+      return this.serveWithoutChange(request, SERVED)
+    const verdict =
+      this.admission?.decide(words, at, address[addressAt]!, isIpv6 ? address[addressAt + 1]! : 0, isIpv6) ??
+      COMMIT_CHANGE
+    // A browser would not repeat a shed join, because it stays in the swarm for as long as it is connected.
+    if (verdict === REJECT_CHANGE || (verdict !== COMMIT_CHANGE && isWebPeer(words[at]!)))
+      return outcomes.RATE_LIMITED
+    if (verdict !== COMMIT_CHANGE) return this.serveWithoutChange(request, SHED)
+    if (servingState.diskFull) return outcomes.CANNOT_STORE
+    return commitQueue.usedSlotCount < commitQueue.capacity ? outcomes.AWAIT_COMMIT : outcomes.BUSY
+  }
+
+  /**
+   * Finishes an announce whose commit has this result (threads/outcome.ts). Returns an outcome, or the step
+   * FORWARD or RETRY_READ.
+   */
+  afterCommit(request: AnnounceRequest, commitResult: number): number {
+    const { announcer } = this
+    const { words, at } = request
+    if (this.isExpired(request.arrivedMs)) return outcomes.COMMIT_UNKNOWN
+    if (commitResult === MOVED) return FORWARD
+    if (commitResult === REFUSED) return outcomes.CANNOT_STORE
+    if (commitResult !== APPLIED) return outcomes.COMMIT_UNKNOWN
+    // The access lists and passkeys of this replica may have been out of date before the commit.
+    if (announcer.isTorrentDenied(words, at)) return outcomes.DENIED_TORRENT
+    const isRead = this.selectPeers(request)
+    if (!this.routes.servesInfoHash(words, at + CHANGE_INFO_HASH_OFFSET)) return FORWARD
+    if (!isRead) return RETRY_READ
+    const verdict = this.checksCredentials
+      ? this.authenticator.resultAfterCommit(words, at, announcer.isClientInSwarm)
+      : AUTH_ACCEPTED
+    return verdict === AUTH_ACCEPTED ? this.succeed(request, outcomes.COMMITTED) : this.unauthorized(verdict)
+  }
+
+  /** Builds the response to an announce that is not stored. Returns `outcome`, BUSY or RETRY_READ. */
+  serveWithoutChange(request: AnnounceRequest, outcome: number): number {
+    if (this.selectPeers(request)) return this.succeed(request, outcome)
+    return request.mayRetryRead ? RETRY_READ : outcomes.BUSY
+  }
+
+  /** Adds the passkey that `admit` has accepted to a change record, and marks the details for storing. */
+  completeRecord(words: Int32Array, at: number): void {
+    words[at + change.CHANGE_PASSKEY_OFFSET] = this.credentialNumber
+    if (this.credentialNumber !== 0) words[at]! |= HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG
+    else if (this.storesPeerDetails && !isWebPeer(words[at]!)) words[at]! |= HAS_PEER_DETAILS_FLAG
+  }
+
+  /** Queues the renewal of a peer's timestamp. Returns false if the queue is full. */
+  queuePeerRefresh(encodedRefresh: number): boolean {
+    const { peerRefreshRing } = this.options
+    const hasRoom = peerRefreshRing.freeWordCount(1) > 0
+    if (hasRoom) peerRefreshRing.push(encodedRefresh)
+    else this.requestCounts.addDroppedRefresh()
+    return hasRoom
+  }
+
+  /** Returns the text that tells the client of `request` why it failed. INVALID has none. */
+  failureMessage(request: AnnounceRequest, outcome: number): string {
+    if (outcome === outcomes.UNAUTHORIZED) return AUTH_FAILURE_MESSAGES[this.authFailure]!
+    if (outcome !== outcomes.DENIED_ADDRESS) return outcomes.FAILURE_MESSAGES[outcome]!
+    const { address, addressAt, isIpv6 } = request
+    const words = [...address.subarray(addressAt, addressAt + 4)]
+    return addresses.addressRejectionMessage(addressClassOf(request), isIpv6, words)
+  }
+
+  /** The interval of a browser, in seconds. */
+  get webIntervalSeconds(): number {
+    return Math.min(this.normalIntervalSeconds, MAX_WEB_INTERVAL_SECONDS)
+  }
+
+  private admitsAddress(request: AnnounceRequest): boolean {
+    const addressClass = addressClassOf(request)
+    if (addressClass === PUBLIC_ADDRESS) return true
+    this.requestCounts.addPrivateAnnounce()
+    return addressClass !== BOGON_ADDRESS && !rejectsPrivateIps(this.controlWords)
+  }
+
+  /** Reads the counts and selects the peers. Returns false if the swarm kept changing. */
+  private selectPeers(request: AnnounceRequest): boolean {
+    const { words, at, numwant, families, peers, peersAt, peerHandles } = request
+    return this.announcer.buildResponse(words, at, numwant, families, peers, peersAt, peerHandles)
+  }
+
+  /** Chooses the interval, and returns `outcome`. */
+  private succeed({ words, at }: AnnounceRequest, outcome: number): number {
+    let seconds = this.normalIntervalSeconds
+    if (isWebPeer(words[at]!)) this.intervalSeconds = this.webIntervalSeconds
+    else {
+      if (outcome === SHED) seconds = Math.min(seconds, SHED_REANNOUNCE_SECONDS)
+      else if (this.announcer.isClientLonely) seconds = this.lonelyPeers.intervalFor(words, at, seconds)
+      this.intervalSeconds = this.withJitter(seconds)
+    }
+    return outcome
+  }
+
+  /** Returns 90 to 100 % of an interval, so that clients that arrived together do not return together. */
+  private withJitter(seconds: number): number {
+    let random = this.jitterState
+    random ^= random << 13
+    random ^= random >>> 17
+    random ^= random << 5
+    this.jitterState = random
+    return seconds - (((random >>> 16) * ((seconds / 10) | 0)) >>> 16)
+  }
+
+  private unauthorized(reason: number): number {
+    this.authFailure = reason
+    return outcomes.UNAUTHORIZED
+  }
+}
+
+const addressClassOf = ({ address, addressAt: at, isIpv6 }: AnnounceRequest): number =>
+  isIpv6
+    ? classifyIpv6Address(address[at]!, address[at + 1]!, address[at + 2]!, address[at + 3]!)
+    : classifyIpv4Address(address[at]!)
