@@ -38,7 +38,7 @@ export type ApiServer = {
   ): Promise<{ code: number; response: Record<string, unknown> }>
   /** Runs kubectl and returns its exit code, stdout and stderr. Never rejects. */
   kubectl(args: readonly string[], input?: string): Promise<{ code: number; out: string; err: string }>
-  /** Applies the CRDs that the arguments of `kubectl apply` name, and waits until all CRDs are established. */
+  /** Applies the CRDs named by these `kubectl apply` arguments, and waits until they are established. */
   installCrds(...source: string[]): Promise<void>
   stop(): void
 }
