@@ -5,7 +5,7 @@
 //       Bootstraps a cluster. `interval` is the maximum interval in seconds.
 //   apply t=S [member=N] [incarnation=N]
 //       Applies the input lines as a batch of a member (default 7) in one run of its process (default 1):
-//         join | leave SWARM ADDRESS [left=N] [completed] [id=N] [peer-id=N]
+//         join | leave SWARM ADDRESS [left=N] [completed] [id=N] [peer-id=N [key=N]]
 //         refresh SWARM ADDRESS    refreshes the peer
 //         close-sockets            drops all WebSocket peers of the member
 //       `id` is the identity tag (hash of peer_id and key), and `peer-id` adds peer details.
@@ -103,6 +103,7 @@ function buildChangeRecord(kind: number, line: PeerCommandLine): Int32Array {
   if (peerId !== undefined) {
     words[0]! |= HAS_PEER_DETAILS_FLAG
     words.fill(Number(peerId), CHANGE_PEER_DETAILS_OFFSET, CHANGE_PEER_DETAILS_OFFSET + 5)
+    words[CHANGE_PEER_DETAILS_OFFSET + 5] = Number(optionOf(line.optionArgs, 'key') ?? 0)
   }
   return words
 }

@@ -62,7 +62,7 @@ export class SwarmReferenceModel {
     if (tag !== 0 && !sameTag)
       for (const [key, peer] of swarm.peers)
         if (peer.identityTag === tag && peer.isIpv6 === isIpv6 && key !== address) {
-          if (!this.couldBeSameClientEndpoints(key, address)) own = 0
+          if (!this.isSameClient(peer, address, peerId)) own = 0
           else {
             swarm.peers.delete(key)
             if (!known) wasSeeder = peer.seeder
@@ -113,16 +113,19 @@ export class SwarmReferenceModel {
       for (const peerId of [...browsers.keys()]) this.disconnectBrowserFromReplica(hash, peerId, owner)
   }
 
-  removePeer(hash: string, address: string, v6: boolean, tag: number): void {
+  removePeer(hash: string, address: string, v6: boolean, tag: number, peerId = ''): void {
     const peers = this.swarms.get(hash)?.peers
     if (peers === undefined || peers.delete(address) || tag === 0) return
     for (const [key, peer] of peers)
-      if (peer.identityTag === tag && peer.isIpv6 === v6 && this.couldBeSameClientEndpoints(key, address))
+      if (peer.identityTag === tag && peer.isIpv6 === v6 && this.isSameClient(peer, address, peerId))
         peers.delete(key)
   }
 
-  private couldBeSameClientEndpoints(from: string, to: string): boolean {
-    return portOf(from) === portOf(to) || hostOf(from) === hostOf(to)
+  /** True if `peer`, which has the client's tag, is the client. Tag and peer_id determine the key. */
+  private isSameClient(peer: ModelPeer, address: string, peerId: string): boolean {
+    const isSameHost = hostOf(peer.address) === hostOf(address)
+    if (peerId === '') return isSameHost || portOf(peer.address) === portOf(address)
+    return peer.peerId === peerId && (isSameHost || !/^(A2-|-GT)/.test(peerId))
   }
 
   refreshPeer(hash: string, address: string): void {

@@ -1,8 +1,7 @@
 // Recognizes one client at two endpoints by its tag (a hash of peer_id and key). The same tag on IPv4 and
 // IPv6 is a dual-stack client, which counts once, as a seeder if either entry is one. The same tag in one
-// family, with the same port or the same address, is a client that has moved. Small sets are scanned. A
-// torrent with a larger set keeps a tag index of (tag, endpoint hash) units. Tag 0 means no tag and never
-// matches.
+// family may be a client that has moved (identity.ts). Small sets are scanned. A torrent with a larger set
+// keeps a tag index of (tag, endpoint hash) units. Tag 0 means no tag and never matches.
 
 import { type PeerSetPool, peerSetLayoutOf, peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'

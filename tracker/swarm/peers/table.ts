@@ -26,6 +26,7 @@ import {
   registerIdentityTag,
   unregisterIdentityTag,
 } from './dual-stack.ts'
+import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
 import { passkeyPeersOf } from './passkey-peers.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
@@ -99,6 +100,7 @@ export class TableWriter {
       this.store.incrementCounter('changes_denied')
       return
     }
+    if (this.isPasskeyTagTaken(words, at, hash)) return
     const passkeysEnabled = passkeyMode(s) !== PASSKEYS_OFF
     if (change.hasPortZero(word0) && this.isIdentifiedByPasskey(word0)) {
       if (passkeysEnabled) this.accounting.recordAnnounceWithoutPeer(words, at, hash)
@@ -209,8 +211,8 @@ export class TableWriter {
     if (known) unregisterIdentityTag(this.store, k, v6, oldTag, wasSeeder, family.hashStoredKey(old))
     if (tag !== 0 && oldTag !== tag) {
       const sameTag = findPeerByTag(s, k, v6, tag)
-      if (sameTag !== null && !this.isOldEndpointOfClient(family, sameTag.peerSlot, words[at]!)) {
-        // Two clients have the same identity tag by chance. Keep both, and store the new one without a tag.
+      if (sameTag !== null && !isOldEndpointOfClient(family, sameTag.peerSlot, words[at]!, words, hash + 6)) {
+        // Two clients have the same identity tag. Keep both, and store the new one without a tag.
         tag = 0
         this.store.incrementCounter('tag_collisions')
       } else if (sameTag !== null) {
@@ -264,16 +266,20 @@ export class TableWriter {
   }
 
   /**
-   * True if the stored peer `unit`, which has the announcing client's identity tag, is that client at its old
-   * endpoint. It must have the same port as `family.lookupKey` or the same address. A client with a passkey
-   * may change both. `word0` is the first word of its change record.
+   * True if a change record has a passkey, and a peer with another peer_id has its identity tag. The record
+   * must then be ignored, because accounting finds and evicts a passkey's peers by their tags.
    */
-  private isOldEndpointOfClient(family: PeerSetPool, unit: number, word0: number): boolean {
-    return (
-      this.isIdentifiedByPasskey(word0) ||
-      hasSamePortAsLookupKey(family, unit) ||
-      hasLookupAddress(family, unit)
-    )
+  private isPasskeyTagTaken(words: Int32Array, at: number, hash: number): boolean {
+    const s = this.store
+    const k = this.isIdentifiedByPasskey(words[at]!) ? s.findTorrentOffset(words, hash) : -1
+    for (let i = 0; k >= 0 && i < 2; i++) {
+      const found = findPeerByTag(s, k, i === 1, identityTagOfRecord(words, at, hash))
+      if (found === null || hasPeerId(i === 1 ? s.peers6 : s.peers4, found.peerSlot, words, hash + 6))
+        continue
+      s.incrementCounter('tag_collisions')
+      return true
+    }
+    return false
   }
 
   /** True if the identity tag alone identifies the client of a change record, wherever it announces from. */
@@ -313,6 +319,7 @@ export class TableWriter {
   /** Removes the peer of a record with event `stopped`. */
   applyLeaveRecord(words: Int32Array, at: number): void {
     const hash = at + ((words[at]! & IPV6_FLAG) !== 0 ? 5 : 2)
+    if (this.isPasskeyTagTaken(words, at, hash)) return
     this.removeStoppedPeer(words, at, hash)
     if (passkeyMode(this.store) !== PASSKEYS_OFF) this.accounting.recordAnnounce(words, at, hash, true)
   }
@@ -338,7 +345,7 @@ export class TableWriter {
       known = true
       this.removeLeavingPeer(k, v6, seeder, unit)
     }
-    if (!known) this.stopAtOldEndpoint(k, words[at]!, family, identityTagOfRecord(words, at, hash))
+    if (!known) this.stopAtOldEndpoint(k, family, words, at, hash)
     this.dropTorrentIfUnused(k)
   }
 
@@ -362,10 +369,17 @@ export class TableWriter {
   }
 
   /** Removes a client that moved and sent `stopped` before any other announce from its new endpoint. */
-  private stopAtOldEndpoint(k: number, word0: number, family: PeerSetPool, tag: number): void {
-    const v6 = (word0 & IPV6_FLAG) !== 0
+  private stopAtOldEndpoint(
+    k: number,
+    family: PeerSetPool,
+    words: Int32Array,
+    at: number,
+    hash: number,
+  ): void {
+    const v6 = (words[at]! & IPV6_FLAG) !== 0
+    const tag = identityTagOfRecord(words, at, hash)
     const sameTag = tag === 0 ? null : findPeerByTag(this.store, k, v6, tag)
-    if (sameTag !== null && this.isOldEndpointOfClient(family, sameTag.peerSlot, word0))
+    if (sameTag !== null && isOldEndpointOfClient(family, sameTag.peerSlot, words[at]!, words, hash + 6))
       this.removeLeavingPeer(k, v6, sameTag.seeder, sameTag.peerSlot)
   }
 
@@ -546,18 +560,4 @@ export class TableWriter {
     const T = this.store.torrentRecords
     Atomics.store(T, k + TORRENT_SEQLOCK_OFFSET, (T[k + TORRENT_SEQLOCK_OFFSET]! + 1) & 0x3fffffff)
   }
-}
-
-/** True if the stored peer `unit` has the same port as `family.lookupKey`. */
-const hasSamePortAsLookupKey = (family: PeerSetPool, unit: number): boolean => {
-  const last = family.uint16sPerKey - 1
-  return family.unitUint16s[unit * family.uint16sPerUnit + last] === family.lookupKey[last]
-}
-
-/** True if the stored peer `unit` has the same address as `family.lookupKey`. */
-const hasLookupAddress = (family: PeerSetPool, unit: number): boolean => {
-  const q = unit * family.uint16sPerUnit
-  for (let i = family.uint16sPerKey - 2; i >= 0; i--)
-    if (family.unitUint16s[q + i] !== family.lookupKey[i]) return false
-  return true
 }

@@ -99,9 +99,9 @@ class AnnounceHarness {
     changeRecord.set(c.v6 ? [0x20, c.hostNumber, 0, 9] : [0x01000004 + (c.hostNumber << 8)], 1)
     changeRecord.fill(0x61616161, 5, 10)
     changeRecord[CHANGE_IDENTITY_TAG_OFFSET] = c.identityTag
-    if (details) changeRecord.fill(c.peerIdNumber, CHANGE_PEER_DETAILS_OFFSET, CHANGE_PEER_DETAILS_OFFSET + 5)
     const name = `${c.v6 ? 6 : 4}:${c.hostNumber}:${c.port}`
-    const peerId = details ? String(c.peerIdNumber) : ''
+    const peerId = details ? `${['A2-', '-GT', '-qB'][Math.min(c.peerIdNumber - 1, 2)]}${c.peerIdNumber}` : ''
+    Buffer.from(changeRecord.buffer).write(peerId, CHANGE_PEER_DETAILS_OFFSET * 4)
     const expectsChange = model.announceNeedsCommit(
       SWARM_NAME,
       name,
@@ -117,7 +117,7 @@ class AnnounceHarness {
       model.refreshPeer(SWARM_NAME, name)
     } else if (what === ANNOUNCE_NEEDS_COMMIT) {
       this.applyBatchEntry((writer) => writer.addChanges(0, { words: changeRecord, at: () => 0 }, 0, 1))
-      if (event === KIND_REMOVE_PEER) model.removePeer(SWARM_NAME, name, c.v6, c.identityTag)
+      if (event === KIND_REMOVE_PEER) model.removePeer(SWARM_NAME, name, c.v6, c.identityTag, peerId)
       else
         model.putPeer(SWARM_NAME, name, c.v6, c.seeder, c.identityTag, event === COMPLETED_EVENT_FLAG, peerId)
       const swarm = model.swarms.get(SWARM_NAME)

@@ -6,10 +6,11 @@
 import { Accounts, readDownloadedBytes, readUploadedBytes } from '../accounting/accounts.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
+import { hasPeerId } from '../peers/identity.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
-import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
+import { peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
 import { PeerSelector } from './peer-selection.ts'
@@ -354,9 +355,10 @@ export class Announcer {
     const v6 = (words[at]! & IPV6_FLAG) !== 0
     const family = v6 ? this.store.peers6 : this.store.peers4
     const tag = identityTagOf(family, this.clientPeerSlot)
+    // aria2 sends a new key with every announce, whereas a new client sends `started`. Keep the tag.
     if (
       tag !== words[at + CHANGE_IDENTITY_TAG_OFFSET] &&
-      (tag === 0 || !this.isSameClient(family, words, at))
+      (tag === 0 || !hasPeerId(family, this.clientPeerSlot, words, at + CHANGE_PEER_DETAILS_OFFSET))
     )
       return ANNOUNCE_NEEDS_COMMIT
     const stamp = family.unitUint16s[this.clientPeerSlot * family.uint16sPerUnit + family.uint16sPerKey]!
@@ -372,20 +374,6 @@ export class Announcer {
     }
     this.writeResponseCountsAndPeers(k, words, at, want, families, out, o)
     return decision
-  }
-
-  /**
-   * True if the peer stored at the client's address and port is this client, although its identity tag (a
-   * hash of peer_id and key) differs. aria2 sends a new key with every announce, whereas a new client sends
-   * `started`. The stored tag is kept.
-   */
-  private isSameClient(family: PeerSetPool, words: Int32Array, at: number): boolean {
-    const { peerDetailWords } = family
-    if (peerDetailWords.length === 0) return true
-    for (let i = 0; i < 5; i++)
-      if (peerDetailWords[this.clientPeerSlot * 12 + i] !== words[at + CHANGE_PEER_DETAILS_OFFSET + i])
-        return false
-    return true
   }
 
   /** Writes the counts and the peers of one or both address families. */
