@@ -177,9 +177,12 @@ export const encodeForwardedSignal = (
   { id, sdp }: Offer,
 ): string =>
   JSON.stringify({
+    [type]: { type, sdp },
     action: 'announce',
     info_hash: infoHash,
     peer_id: peerId,
     offer_id: id,
-    [type]: { type, sdp },
   })
+
+/** True if a result of `encodeForwardedSignal` is an offer. */
+export const isForwardedOffer = (text: string): boolean => text.startsWith('{"offer"')

@@ -167,13 +167,13 @@ test('removes a peer when it stops or its socket closes', (t) => {
   assert.deepEqual(w.swarmCounts, [0, 0])
 })
 
-test('with two connections of one peer, the newer gets offers, both get answers, and the peer stays until both leave', (t) => {
+test('with two connections of one peer, the first gets offers, both get answers, and the peer stays until both leave', (t) => {
   const w = new Fixture(t)
   const [first, second, other] = [new FakeClient(), new FakeClient(), new FakeClient()]
   w.announce(first, 'ann')
   w.announce(second, 'ann')
   w.announce(other, 'bob', offers('1'))
-  assert.deepEqual([first.takeReceived().length, second.takeReceived().length], [0, 1])
+  assert.deepEqual([first.takeReceived().length, second.takeReceived().length], [1, 0])
   w.announce(other, 'bob', {
     answer: { type: 'answer', sdp: 'x' },
     to_peer_id: 'ann'.padEnd(20, '-'),

@@ -7,6 +7,7 @@ import {
   announceReply,
   encodeForwardedSignal,
   failureReply,
+  isForwardedOffer,
   type Offer,
   readWebRequest,
   scrapeReply,
@@ -361,7 +362,7 @@ export class WebTracker {
       announceReply(infoHash, this.announcer, this.pipeline.intervalSeconds),
     )
     const { announcer, nowMs } = this
-    const { selectedPeerCount, ownerReplicaMasks } = announcer
+    const { selectedPeerCount, ownerReplicaMasks, firstOwnerBits } = announcer
     const peer = this.options.registry.get(keyOf(announce))
     const ids = Buffer.from(announcer.selectedPeerIds.subarray(0, selectedPeerCount * 20)).toString('latin1')
     let next = 0
@@ -369,14 +370,15 @@ export class WebTracker {
       const to = ids.slice(i * 20, i * 20 + 20)
       if (peer !== undefined && hasRecentSignalFrom(peer, to, nowMs)) continue
       const text = encodeForwardedSignal('offer', infoHash, peerId, offers[next]!)
-      if (this.deliverOffer(infoHash + to, peerId, ownerReplicaMasks[i]!, text)) next++
+      if (this.deliverOffer(infoHash + to, peerId, ownerReplicaMasks[i]!, firstOwnerBits[i]!, text)) next++
     }
   }
 
-  /** Delivers an offer to a peer through one of the replicas that it is connected to. */
-  private deliverOffer(key: string, from: string, owners: number, text: string): boolean {
+  /** Delivers an offer to a peer through its `first` replica, or through another if that is unreachable. */
+  private deliverOffer(key: string, from: string, owners: number, first: number, text: string): boolean {
     const { localReplicaOwnerBit } = this.announcer
-    if ((owners & localReplicaOwnerBit) !== 0 && this.deliverLocally(key, from, text, false)) return true
+    if ((first & ~localReplicaOwnerBit) !== 0 && this.deliverViaReplica(first, key, from, text)) return true
+    if ((owners & localReplicaOwnerBit) !== 0 && this.deliverLocally(key, from, text)) return true
     for (let remaining = owners & ~localReplicaOwnerBit; remaining !== 0; remaining &= remaining - 1)
       if (this.deliverViaReplica(remaining & -remaining, key, from, text)) return true
     this.options.counts.undelivered++
@@ -390,17 +392,17 @@ export class WebTracker {
     this.writeChangeRecord(KIND_PUT_PEER, 0, key)
     const { localReplicaOwnerBit } = this.announcer
     const owners = this.announcer.ownerReplicaMaskOf(this.changeRecord)
-    let delivered = this.deliverLocally(key, from, text, true)
+    let delivered = this.deliverLocally(key, from, text)
     for (let remaining = owners & ~localReplicaOwnerBit; remaining !== 0; remaining &= remaining - 1)
       delivered = this.deliverViaReplica(remaining & -remaining, key, from, text) || delivered
     if (!delivered) this.options.counts.undelivered++
   }
 
-  private deliverLocally(key: string, from: string, text: string, toAll: boolean): boolean {
+  private deliverLocally(key: string, from: string, text: string): boolean {
     const peer = this.options.registry.get(key)
     if (peer === undefined) return false
     let delivered = false
-    for (const client of toAll ? peer.connections : [peer.lastAnnouncingClient])
+    for (const client of isForwardedOffer(text) ? [peer.connections[0]!] : peer.connections)
       delivered = client.send(text) || delivered
     if (!delivered) return false
     recordWebRtcSignalFrom(peer, from, this.nowMs)
@@ -427,7 +429,7 @@ export class WebTracker {
     const infoHashAndPeerId = bytes.toString('latin1', 0, 40)
     this.options.counts.relaysReceived++
     const from = bytes.toString('latin1', 40, RELAY_HEADER_BYTES)
-    if (this.deliverLocally(infoHashAndPeerId, from, bytes.toString('utf8', RELAY_HEADER_BYTES), true)) return
+    if (this.deliverLocally(infoHashAndPeerId, from, bytes.toString('utf8', RELAY_HEADER_BYTES))) return
     this.options.counts.undelivered++
     // If the recipient is not connected here, the swarm table wrongly lists it at this replica, so queue its
     // removal.

@@ -24,6 +24,8 @@ import type { Store } from '../table/store.ts'
 /** Offset of the first two bytes of the peer_id in a stored WebSocket peer, in 16-bit elements. */
 const PEER_ID_PREFIX_OFFSET = 10
 const OWNER_REPLICA_MASK_OFFSET = 11
+/** A browser sends no `key`, so that word of its peer details holds the bit of its first owner replica. */
+const FIRST_OWNER_DETAIL_OFFSET = 5
 
 export const webPeerSetOffset = (e: number, seeder: boolean): number =>
   e + (seeder ? EXT_WEB_SEEDER_SET_OFFSET : EXT_WEB_LEECHER_SET_OFFSET)
@@ -31,6 +33,14 @@ export const webPeerSetOffset = (e: number, seeder: boolean): number =>
 /** Returns the bit mask of the replicas that hold a socket of a WebSocket peer. */
 export const ownerReplicaMaskOf = (family: PeerSetPool, unit: number): number =>
   family.unitUint16s[unit * family.uint16sPerUnit + OWNER_REPLICA_MASK_OFFSET]!
+
+/**
+ * Returns the bit of the replica at which a WebSocket peer connected first. It is 0 if that connection has
+ * closed, or if the table stores no peer details.
+ */
+export const firstOwnerBitOf = (family: PeerSetPool, unit: number): number =>
+  (family.peerDetailWords[unit * PEER_DETAIL_WORDS + FIRST_OWNER_DETAIL_OFFSET] ?? 0) &
+  ownerReplicaMaskOf(family, unit)
 
 /**
  * Returns the first two bytes of a stored WebSocket peer's peer_id. The other 18 are its key in the table.
@@ -67,7 +77,12 @@ export function putWebPeer(store: Store, k: number, words: Int32Array, at: numbe
     return true
   }
   const known = unit >= 0 || other >= 0
-  const owners = known ? ownerReplicaMaskOf(family, unit >= 0 ? unit : other) : 0
+  const old = Math.max(unit, other)
+  const owners = known
+    ? ownerReplicaMaskOf(family, old) & store.controlWords[CTRL_LIVE_OWNER_MASK_OFFSET]!
+    : 0
+  // If the first owner is gone, one of the remaining owners succeeds it, and not the newcomer.
+  const firstOwner = owners === 0 ? owner : firstOwnerBitOf(family, old) & owners || owners & -owners
   if (unit < 0) {
     unit = family.insertLookupKey(set, webPeerSetOffset(e, seeder))
     if (unit < 0) return false
@@ -87,8 +102,8 @@ export function putWebPeer(store: Store, k: number, words: Int32Array, at: numbe
   family.copyBeforeWrite(unit, 1)
   u[q + family.uint16sPerKey] = store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
   u[q + PEER_ID_PREFIX_OFFSET] = words[at + 10]!
-  u[q + OWNER_REPLICA_MASK_OFFSET] = (owners & store.controlWords[CTRL_LIVE_OWNER_MASK_OFFSET]!) | owner
-  writePeerDetails(family, unit, words, at)
+  u[q + OWNER_REPLICA_MASK_OFFSET] = owners | owner
+  writePeerDetails(family, unit, words, at, firstOwner)
   if (!known) store.incrementCounter('joins')
   store.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] = 0
   return true
@@ -98,11 +113,18 @@ export function putWebPeer(store: Store, k: number, words: Int32Array, at: numbe
  * Copies the peer_id, key and transfer totals (words 11 to 22 of the change record) into the table, if it
  * stores them.
  */
-function writePeerDetails(family: PeerSetPool, unit: number, words: Int32Array, at: number): void {
+function writePeerDetails(
+  family: PeerSetPool,
+  unit: number,
+  words: Int32Array,
+  at: number,
+  firstOwner: number,
+): void {
   if (family.peerDetailWords.length === 0) return
   const has = (words[at]! & HAS_PEER_DETAILS_FLAG) !== 0
   for (let i = 0; i < PEER_DETAIL_WORDS; i++)
     family.peerDetailWords[unit * PEER_DETAIL_WORDS + i] = has ? words[at + 11 + i]! : 0
+  family.peerDetailWords[unit * PEER_DETAIL_WORDS + FIRST_OWNER_DETAIL_OFFSET] = firstOwner
 }
 
 /**

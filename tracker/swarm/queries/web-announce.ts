@@ -6,6 +6,7 @@
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { ownerBitOf } from '../peers/socket-owners.ts'
 import {
+  firstOwnerBitOf,
   hasDifferentPeerIdPrefix,
   ownerReplicaMaskOf,
   peerIdPrefixOf,
@@ -56,6 +57,8 @@ export class WebAnnouncer extends Announcer {
    * (tracker/swarm/peers/socket-owners.ts).
    */
   readonly ownerReplicaMasks = new Uint16Array(MAX_OFFER_RECIPIENTS)
+  /** For each peer, the bit of the replica at which it connected first, or 0 if that is unknown. */
+  readonly firstOwnerBits = new Uint16Array(MAX_OFFER_RECIPIENTS)
   private readonly selectedPeerSlots = new Int32Array(MAX_OFFER_RECIPIENTS)
   private readonly peerIdSuffixes = new Uint16Array(MAX_OFFER_RECIPIENTS * 9)
   private readonly peerIdSuffixBytes = new Uint8Array(this.peerIdSuffixes.buffer)
@@ -192,6 +195,7 @@ export class WebAnnouncer extends Announcer {
       this.selectedPeerIds[i * 20 + 1] = first >>> 8
       this.selectedPeerIds.set(this.peerIdSuffixBytes.subarray(i * 18, i * 18 + 18), i * 20 + 2)
       this.ownerReplicaMasks[i] = ownerReplicaMaskOf(peers6, unit)
+      this.firstOwnerBits[i] = firstOwnerBitOf(peers6, unit)
     }
   }
 }

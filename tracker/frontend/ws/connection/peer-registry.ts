@@ -1,6 +1,6 @@
 // Registry of the WebSocket peers connected to this replica, by torrent and peer_id. Every member of a swarm
 // knows the others' peer IDs, so it must resist impersonation. The first connection of a peer is never
-// evicted, the one that announced last receives offers, and all of them receive answers.
+// evicted, and receives the offers until it closes or misses a ping. All connections receive answers.
 
 import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import { shrinkingShareOf } from '../../../swarm/accounting/shrinking-share.ts'
@@ -54,7 +54,7 @@ export type WebPeer = {
   readonly creatorAddressKey: string
   /** The peer's connections, oldest first. */
   connections: Client[]
-  /** The peer's connection that announced most recently. WebRTC offers are sent to it. */
+  /** The peer's connection that announced most recently. */
   lastAnnouncingClient: Client
   announcedState: AnnouncedState
   /** The peer_ids from which it recently received an offer or answer, newest last. */
