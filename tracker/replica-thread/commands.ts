@@ -5,10 +5,9 @@ import type { ProposalOutcome } from '../replica/batches/proposals.ts'
 import type { MembershipRequest } from '../replica/membership/requests.ts'
 import type { InjectedNetworkFault } from '../replica/transport/frames/types.ts'
 import { isConfigEntry } from '../swarm/entries/entry.ts'
-import { monotonicMs } from '../threads/state.ts'
 import { recordAuditEvent } from './audit.ts'
 import type { BackupStreams } from './backup.ts'
-import { DEFAULT_COMMIT_TIMEOUT_MS, type ReplicaComponents } from './components.ts'
+import type { ReplicaComponents } from './components.ts'
 import { startOrCancelDrain } from './drain.ts'
 import type { InjectedReplicaFault, ReplicaCommand } from './messages.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
@@ -41,7 +40,7 @@ export function createCommands(
     publishTorrent: async (record: Int32Array) =>
       refusesChanges(components, shutdown)
         ? 'refused'
-        : changeFeed.publicationQueue.enqueue(record, monotonicMs()),
+        : changeFeed.publicationQueue.enqueue(record, components.clock.now()),
     /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
     async takeSnapshot() {
       const { replica } = member
@@ -98,12 +97,12 @@ export async function proposeEntry(
   shutdown: ReplicaShutdown,
   entry: Uint8Array,
 ): Promise<ProposalOutcome> {
-  const { member, options } = components
+  const { member, clock } = components
   if (refusesChanges(components, shutdown)) return 'refused'
   const { promise, resolve } = Promise.withResolvers<'unknown'>()
-  const timeout = setTimeout(() => resolve('unknown'), options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
+  const timeout = clock.setTimeout(() => resolve('unknown'), components.requestTimeoutMs)
   const outcome = await Promise.race([member.propose(entry), promise])
-  clearTimeout(timeout)
+  clock.clearTimeout(timeout)
   return outcome
 }
 
@@ -122,8 +121,8 @@ function injectLocalFault(
 }
 
 /** Returns the cluster events after event number `since`, with wall-clock times for display. */
-function listDisplayEvents({ member, roster }: ReplicaComponents, since: number) {
-  const offsetMs = Date.now() - monotonicMs()
+function listDisplayEvents({ clock, member, roster }: ReplicaComponents, since: number) {
+  const offsetMs = Date.now() - clock.now()
   return member.events.eventsAfterNumber(since).map(({ atMs, ...e }) => ({
     ...e,
     at: new Date(atMs + offsetMs).toISOString(),

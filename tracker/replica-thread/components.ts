@@ -2,10 +2,8 @@
 // controller, status reports, snapshot transfers and network. The set is created once. Other modules depend
 // on these components instead of on the main loop, which is in main-loop.ts.
 
-import { randomBytes } from 'node:crypto'
-import type { ConfState, Core, Entry } from '@skep/raft'
+import type { ConfState, Entry } from '@skep/raft'
 import {
-  type Directory,
   memberIdsOf,
   REMOVED_FROM_CLUSTER_MESSAGE,
   rejectionIfNotMember,
@@ -16,10 +14,8 @@ import {
   rejectionIfRunningFromCopy,
 } from '../replica/directory/incarnations.ts'
 import { MembersMachine } from '../replica/directory/members-machine.ts'
-import type { InjectedDiskDelay } from '../replica/log/disk-delay.ts'
-import type { LogStore } from '../replica/log/log.ts'
 import { Member } from '../replica/member.ts'
-import type { Identity } from '../replica/membership/bootstrap/decide.ts'
+import { initialDirectory } from '../replica/membership/bootstrap/flow.ts'
 import { recordVersionAndRejectIfOld } from '../replica/membership/cluster-version.ts'
 import { MembershipController } from '../replica/membership/controller.ts'
 import { restoreSnapshot } from '../replica/ready-loop/snapshots.ts'
@@ -29,46 +25,30 @@ import { allocateExecutorRings, ShardNetwork } from '../shard/forward/network.ts
 import { type BootstrapRecord, bootstrapEntry } from '../swarm/entries/entry.ts'
 import { clusterIdOf } from '../swarm/machine/apply.ts'
 import { SwarmMachine } from '../swarm/machine/machine.ts'
-import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
+import { allocateTableBuffers } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
 import type { FrontEndRingBuffers } from '../threads/producer.ts'
-import { monotonicMs, SharedReplicaState } from '../threads/state.ts'
+import { SharedReplicaState } from '../threads/state.ts'
 import { addLocalAuditEvent } from './audit.ts'
 import { type PendingRingBatch, RingFeed } from './feed.ts'
-import type { ReplicaOptions, ReplicaThreadEvent } from './messages.ts'
 import type { Network } from './network.ts'
 import { MemberRoster } from './roster.ts'
+import type { ReplicaStartupResources } from './startup.ts'
 import { MAX_ADDRESSES_PER_REPORT, MemberReports } from './status-report.ts'
 import { buildClusterView } from './view.ts'
 import { WebSocketRelay } from './websocket-relay.ts'
 
 /** Default keepalive interval, which a standalone replica uses. */
 const DEFAULT_KEEPALIVE_MS = 1000
-export const DEFAULT_COMMIT_TIMEOUT_MS = 3500
+const DEFAULT_COMMIT_TIMEOUT_MS = 3500
 const MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS = 600_000
-
-/** The components that exist before the member is created. */
-export type ReplicaStartupResources = {
-  readonly options: ReplicaOptions
-  readonly emitToMainThread: (event: ReplicaThreadEvent) => void
-  readonly log: LogStore
-  /** Injects delays into disk writes. */
-  readonly diskDelayInjector: InjectedDiskDelay
-  readonly core: Core
-  readonly identity: Identity
-  /** The members known before the log or a snapshot is applied. */
-  readonly startDirectory: Directory
-  readonly swarmTableBuffers: Store['buffers']
-  /** Null for a standalone replica. */
-  readonly network: Network | null
-}
 
 /** Callbacks into the main loop. */
 export type MainLoopCallbacks = {
   /** Calls `what`, wakes the replica's main loop, and returns the call's result. */
   runAndWakeLoop<T>(what: () => T): T
-  /** Called after frames from other members arrive, to update the state that front ends see. */
-  onFramesReceived(): void
+  /** Updates the state that front ends see. */
+  publishServingState(): void
   /** Called when this replica has been removed from the cluster. */
   onRemovedFromCluster(message: string): void
   /**
@@ -83,6 +63,7 @@ type StateComponents = ReplicaStartupResources & {
   readonly mainLoopCallbacks: MainLoopCallbacks
   readonly incarnation: number
   readonly keepaliveMs: number
+  readonly requestTimeoutMs: number
   readonly swarmTable: Store
   readonly swarmMachine: SwarmMachine
   readonly membersMachine: MembersMachine
@@ -100,13 +81,11 @@ export async function createComponents(
   opened: ReplicaStartupResources,
   mainLoopCallbacks: MainLoopCallbacks,
 ) {
-  const { options, log, identity, startDirectory, network } = opened
-  const swarmTable = new Store(opened.swarmTableBuffers)
+  const { options, clock, log, identity, network } = opened
+  const bootstrapRecord = identity.bootstrapRecord as BootstrapRecord
+  const swarmTable = new Store(allocateTableBuffers(bootstrapRecord.limits, process.arch === 'x64'))
   let wasBootstrapped = false
-  const isBootstrapped = (): boolean => {
-    wasBootstrapped ||= clusterIdOf(swarmTable) !== ''
-    return wasBootstrapped
-  }
+  const isBootstrapped = (): boolean => (wasBootstrapped ||= clusterIdOf(swarmTable) !== '')
   // `swarm`, `feed` and `member` refer to each other, but only in callbacks that run after all three exist.
   const swarmMachine = new SwarmMachine(
     swarmTable,
@@ -121,63 +100,76 @@ export async function createComponents(
     () => changeFeed.notifyFrontEnds(),
     (index) => log.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
   )
-  const membersMachine = new MembersMachine(swarmMachine, startDirectory, (id) => {
+  const membersMachine = new MembersMachine(swarmMachine, initialDirectory(identity), (id) => {
     swarmMachine.forgetMember(id)
     incarnations.forgetRemovedMember(id)
   })
   await restoreSnapshot(log, membersMachine)
   const incarnation = await log.incrementStartCount()
   const incarnations = createIncarnationRegistry(opened, incarnation)
-  const executorRings = allocateExecutorRings()
-  const changeFeed = createChangeFeed(opened, executorRings, incarnation, swarmMachine, isBootstrapped)
+  const executorRings = network && options.shardFrontEnds ? [allocateExecutorRings()] : []
+  const changeFeed = new RingFeed({
+    memberId: identity.memberId,
+    incarnation,
+    frontEndRings: [...options.frontEndRingBuffers, ...executorRings],
+    acknowledgesBeforeCommit: options.consistency === 'relaxed',
+    now: clock.now,
+    swarmMachine,
+    unappliedBootstrapEntry: () => (isBootstrapped() ? null : bootstrapEntry(bootstrapRecord)),
+  })
   const statusReports = createStatusReports(opened, incarnations, () => member)
-  const roster = createMemberRoster(opened, membersMachine, statusReports)
-  const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
   const base = {
     ...opened,
     mainLoopCallbacks,
     incarnation,
-    keepaliveMs,
+    keepaliveMs: options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS,
+    requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
     swarmTable,
     swarmMachine,
     membersMachine,
-    roster,
+    roster: new MemberRoster({
+      members: membersMachine,
+      isMemberDraining: (id) => statusReports.reportOf(id)?.draining === true,
+      standaloneShortId: network === null ? (options.id ?? 0) : 0,
+    }),
     changeFeed,
     statusReports,
     incarnations,
   }
   const parts: MemberComponents = { ...base, ...createRaftMember(base) }
   const { member } = parts
+  return { ...parts, ...createServices(parts, executorRings[0]), isBootstrapped }
+}
+
+/** Creates the components that build on the member. `shardNetwork` is null for a standalone replica. */
+function createServices(parts: MemberComponents, executorRings: FrontEndRingBuffers | undefined) {
+  const { options, network, identity, incarnation, member } = parts
   const servingState = new SharedReplicaState(options.servingStateBuffer)
-  const webSocketRelay = new WebSocketRelay(options.webSocketRelayPort, network, {
-    id: identity.memberId,
-    incarnation,
-  })
   return {
-    ...parts,
     servingState,
-    webSocketRelay,
+    webSocketRelay: new WebSocketRelay(options.webSocketRelayPort, network, {
+      id: identity.memberId,
+      incarnation,
+    }),
     membershipController: createMembershipController(parts),
-    /** Null for a standalone replica. */
-    shardNetwork: createShardNetwork(opened, swarmTable, executorRings, () => member.replica.appliedIndex),
-    /** Returns true once the bootstrap entry has been applied. */
-    isBootstrapped,
+    shardNetwork: executorRings
+      ? new ShardNetwork({
+          ...options.shardFrontEnds!,
+          store: parts.swarmTable,
+          appliedIndex: () => member.replica.appliedIndex,
+          rings: executorRings,
+          servingState,
+          transport: network!.transport,
+          networkKeys: network!.networkKeys,
+          requestTimeoutMs: parts.requestTimeoutMs,
+        })
+      : null,
   }
 }
 
 /** Creates the Raft member and its snapshot transfers, which are null for a standalone replica. */
 function createRaftMember(base: StateComponents) {
-  const {
-    options,
-    identity,
-    network,
-    mainLoopCallbacks,
-    incarnation,
-    swarmTable,
-    roster,
-    statusReports,
-    incarnations,
-  } = base
+  const { options, identity, network, roster, statusReports, incarnations } = base
   const member: Member<PendingRingBatch> = new Member(
     {
       ...base,
@@ -188,14 +180,13 @@ function createRaftMember(base: StateComponents) {
       snapshotTransport: {
         sendSnapshot: (to, m) => snapshotTransfers?.queueSnapshotTransfer(to, m),
       },
-      requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
       snapshotLogBytes: options.snapshotLogBytes,
-      isFirstStart: incarnation === 1,
-      clusterVersion: () => swarmTable.clusterVersion,
+      isFirstStart: base.incarnation === 1,
+      clusterVersion: () => base.swarmTable.clusterVersion,
       leaderPriorityOf: (id) => roster.leaderPriorityOf(id),
       preferHighest: options.cluster?.preferHighest ?? false,
       isLeaderByRequestedTransfer: () => statusReports.becameLeaderByTransfer(member.term),
-      onLeaseReleased: () => mainLoopCallbacks.onFramesReceived(),
+      onLeaseReleased: base.mainLoopCallbacks.publishServingState,
       onLeadershipChange: (isLeader) => {
         incarnations.onLeadershipChange(
           isLeader,
@@ -206,69 +197,33 @@ function createRaftMember(base: StateComponents) {
       onConfigurationChange: (confState, entry) =>
         handleConfigurationChange({ ...base, member, snapshotTransfers }, confState, entry),
     },
-    monotonicMs(),
+    base.clock.now(),
   )
   const snapshotTransfers = network && createSnapshotTransfers(base, network, member)
   return { member, snapshotTransfers }
 }
-
-const createShardNetwork = (
-  { options, network }: ReplicaStartupResources,
-  store: Store,
-  rings: FrontEndRingBuffers,
-  appliedIndex: () => number,
-): ShardNetwork | null =>
-  network === null || options.shardFrontEnds === undefined
-    ? null
-    : new ShardNetwork({
-        ...options.shardFrontEnds,
-        store,
-        appliedIndex,
-        rings,
-        servingState: new SharedReplicaState(options.servingStateBuffer),
-        transport: network.transport,
-        networkKeys: network.networkKeys,
-        requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
-      })
-
-const createChangeFeed = (
-  { options, identity }: ReplicaStartupResources,
-  executorRings: FrontEndRingBuffers,
-  incarnation: number,
-  swarmMachine: SwarmMachine,
-  isBootstrapped: () => boolean,
-): RingFeed =>
-  new RingFeed({
-    memberId: identity.memberId,
-    incarnation,
-    frontEndRings: [...options.frontEndRingBuffers, executorRings],
-    acknowledgesBeforeCommit: options.consistency === 'relaxed',
-    now: monotonicMs,
-    swarmMachine,
-    unappliedBootstrapEntry: () =>
-      isBootstrapped() ? null : bootstrapEntry(identity.bootstrapRecord as BootstrapRecord),
-  })
 
 /**
  * Creates the registry that detects copied data directories, from this start's details and the stored starts
  * of the other members.
  */
 const createIncarnationRegistry = (
-  { identity, log }: ReplicaStartupResources,
+  { identity, log, randomBytes }: ReplicaStartupResources,
   incarnation: number,
-): IncarnationRegistry => {
-  const nonce = randomBytes(8).toString('hex')
-  const incarnationInfo = {
-    nonce,
-    incarnation,
-    writeBatchCount: log.writeBatchCountAtOpen,
-    lastIndex: log.lastIndex,
-  }
-  return new IncarnationRegistry(identity.memberId, incarnationInfo, log.encodedMemberStarts)
-}
+): IncarnationRegistry =>
+  new IncarnationRegistry(
+    identity.memberId,
+    {
+      nonce: randomBytes(8).toString('hex'),
+      incarnation,
+      writeBatchCount: log.writeBatchCountAtOpen,
+      lastIndex: log.lastIndex,
+    },
+    log.encodedMemberStarts,
+  )
 
 const createStatusReports = (
-  { options, identity, log, network }: ReplicaStartupResources,
+  { options, identity, log, network, clock, startedAtMs, maxClusterVersion }: ReplicaStartupResources,
   incarnations: IncarnationRegistry,
   member: () => Member<PendingRingBatch>,
 ): MemberReports =>
@@ -282,48 +237,35 @@ const createStatusReports = (
       applied: member().replica.appliedIndex,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
       control: options.controlAddress ?? '',
-      agreedUpgradeVersion: agreedVersionOf(options),
+      agreedUpgradeVersion:
+        clock.now() - startedAtMs >= (options.raiseClusterVersionAfterMs ?? MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS)
+          ? maxClusterVersion
+          : 0,
       number: options.id ?? 0,
       observedAddresses: (network?.changedMemberAddresses() ?? []).slice(0, MAX_ADDRESSES_PER_REPORT),
       incarnations: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
     }),
   })
 
-const createMemberRoster = (
-  { options, network }: ReplicaStartupResources,
-  members: MembersMachine,
-  reports: MemberReports,
-): MemberRoster =>
-  new MemberRoster({
-    members,
-    isMemberDraining: (id) => reports.reportOf(id)?.draining === true,
-    standaloneShortId: network === null ? (options.id ?? 0) : 0,
-  })
-
-/** Returns the cluster version that this replica agrees to upgrade to, or 0 until it has run long enough. */
-const agreedVersionOf = ({
-  raiseClusterVersionAfterMs = MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS,
-}: ReplicaOptions): number => (performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0)
-
 function createMembershipController(parts: MemberComponents): MembershipController {
-  const { identity, swarmTable, member, statusReports } = parts
+  const { identity, clock, swarmTable, member, statusReports } = parts
   return new MembershipController({
     identity,
     clusterView: () => buildClusterView(parts),
     clusterVersion: () => swarmTable.clusterVersion,
     proposeConfChange: (change) => member.proposeConfChange(change),
     transferLeadership: (to) => {
-      statusReports.announceTransfer(member.term, to, monotonicMs())
-      return member.transferLeadership(to, monotonicMs())
+      statusReports.announceTransfer(member.term, to, clock.now())
+      return member.transferLeadership(to, clock.now())
     },
     onMembershipChanged: (message) => {
-      member.events.add(monotonicMs(), 'members changed', member.term, 0, message)
+      member.events.add(clock.now(), 'members changed', member.term, 0, message)
     },
   })
 }
 
 const createSnapshotTransfers = (
-  { log, mainLoopCallbacks: loop }: StateComponents,
+  { options, clock, log, mainLoopCallbacks: loop }: StateComponents,
   network: Network,
   member: Member<PendingRingBatch>,
 ): SnapshotTransfers => {
@@ -331,8 +273,9 @@ const createSnapshotTransfers = (
   return new SnapshotTransfers({
     log,
     transport: network.transport,
-    now: monotonicMs,
-    yieldToEventLoop: () => new Promise((resolve) => setImmediate(resolve)),
+    now: clock.now,
+    partBytes: options.snapshotPartBytes,
+    yieldToEventLoop: () => clock.pause(0),
     reportResultToRaft: (to, ok) => loop.runAndWakeLoop(() => member.reportSnapshotResult(to, ok)),
     retainLogEntriesAfter: (index) => replica.snapshots.pinAgainstCompaction(index),
     retakeSnapshot: () =>
@@ -340,23 +283,13 @@ const createSnapshotTransfers = (
     term: () => replica.status.term,
     commitIndex: () => replica.status.commit,
     installSnapshot: (message, record) =>
-      loop.runAndWakeLoop(() => member.stepSnapshot(message, record, monotonicMs())),
+      loop.runAndWakeLoop(() => member.stepSnapshot(message, record, clock.now())),
   })
 }
 
 /** Routes network events to the member from now on. */
 export function routeNetworkEvents(parts: ReplicaComponents, network: Network): void {
-  const {
-    identity,
-    incarnations,
-    member,
-    membersMachine,
-    statusReports,
-    snapshotTransfers,
-    membershipController,
-    mainLoopCallbacks,
-    swarmTable,
-  } = parts
+  const { identity, clock, incarnations, member, membersMachine, statusReports, mainLoopCallbacks } = parts
   const { replica } = member
   const { lastIndex } = parts.log
   network.attachMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
@@ -364,14 +297,14 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
       if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
       const report = statusReports.storeReportFromFrame(frame)
       if (report !== null) mergeIncarnations(parts, network, frame, report.incarnations)
-      member.receiveFrame(frame, monotonicMs())
+      member.receiveFrame(frame, clock.now())
     },
-    onReadFinished: () => mainLoopCallbacks.runAndWakeLoop(() => mainLoopCallbacks.onFramesReceived()),
+    onReadFinished: () => mainLoopCallbacks.runAndWakeLoop(mainLoopCallbacks.publishServingState),
     fillRaftHeaderFields: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
     rejectionForHello: (hello, rival) =>
       rejectionIfNotMember(membersMachine.directory, replica.confState, replica.appliedIndex, hello) ??
       rejectionIfRunningFromCopy(incarnations, replica, hello, rival) ??
-      recordVersionAndRejectIfOld(member.peers, swarmTable.clusterVersion, hello),
+      recordVersionAndRejectIfOld(member.peers, parts.swarmTable.clusterVersion, hello),
     onMemberConnected: (id) => {
       mainLoopCallbacks.onRejectedAsCopy('')
       mainLoopCallbacks.runAndWakeLoop(() => member.onMemberConnected(id))
@@ -388,14 +321,14 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
       if (rejection.final === true)
         mainLoopCallbacks.runAndWakeLoop(() => member.stopAsDuplicateOrStale(rejection.message))
     },
-    onStreamBegin: (begin) => snapshotTransfers!.acceptSnapshotStream(begin),
-    onQuery: (query) => membershipController.handleQuery(query),
+    onStreamBegin: (begin) => parts.snapshotTransfers!.acceptSnapshotStream(begin),
+    onQuery: (query) => parts.membershipController.handleQuery(query),
     isLogReplayDone: () => replica.appliedIndex >= lastIndex,
     incarnationState: (reported) => incarnations.incarnationState(reported),
     currentLeaderId: () => replica.status.leader,
     onMemberAddressChanged: (message) => parts.emitToMainThread({ kind: 'note', message }),
   })
-  network.setMemberDirectory(membersMachine.directory, identity.memberId)
+  network.setMemberDirectory(membersMachine.directory)
 }
 
 /**
@@ -419,16 +352,16 @@ function handleConfigurationChange(parts: MemberComponents, confState: ConfState
   membersMachine.onConfigurationChange(confState, entry)
   roster.recomputeFromDirectory()
   snapshotTransfers?.cancelTransfersExceptTo(new Set(memberIdsOf(confState)))
-  network?.setMemberDirectory(membersMachine.directory, identity.memberId)
+  network?.setMemberDirectory(membersMachine.directory)
   if (entry !== null && !memberIdsOf(confState).includes(identity.memberId))
     mainLoopCallbacks.onRemovedFromCluster(REMOVED_FROM_CLUSTER_MESSAGE)
 }
 
 /** No-op transport for a standalone replica. */
 const NULL_TRANSPORT = {
-  send: () => {},
+  send() {},
   sendBatch: () => false,
-  sendBatchVerdict: () => {},
-  sendKeepalive: () => {},
-  flush: () => {},
+  sendBatchVerdict() {},
+  sendKeepalive() {},
+  flush() {},
 }

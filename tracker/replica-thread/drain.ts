@@ -3,7 +3,6 @@
 
 import { memberDisplayName } from '../replica/directory/directory.ts'
 import { isCaughtUp, isVoter } from '../replica/membership/view.ts'
-import { monotonicMs } from '../threads/state.ts'
 import type { ReplicaComponents } from './components.ts'
 import { buildClusterView } from './view.ts'
 
@@ -16,25 +15,25 @@ const TRANSFER_RETRY_INTERVAL_MS = 100
  * times out.
  */
 export async function startOrCancelDrain(parts: ReplicaComponents, on: boolean): Promise<string> {
-  const { statusReports, member, membersMachine } = parts
+  const { clock, statusReports, member, membersMachine } = parts
   statusReports.draining = on
-  statusReports.send(monotonicMs(), true)
+  statusReports.send(clock.now(), true)
   if (!on) return 'the drain was canceled, and the replica can become the leader again'
   if (member.otherMemberIds.length === 0)
     return 'this replica is the only member, so leadership cannot be transferred'
-  const untilMs = monotonicMs() + LEADERSHIP_TRANSFER_TIMEOUT_MS
+  const untilMs = clock.now() + LEADERSHIP_TRANSFER_TIMEOUT_MS
   let reason = ''
   for (;;) {
     const { isLeader, status } = member.replica
     if (!isLeader && status.leader !== 0)
       return `${memberDisplayName(membersMachine.directory, status.leader)} is the leader`
     if (!statusReports.draining) return 'the drain was canceled'
-    if (monotonicMs() >= untilMs)
+    if (clock.now() >= untilMs)
       return isLeader
         ? `this replica is still the leader: ${reason === '' ? 'no other member has taken over' : reason}`
         : 'the cluster has no leader'
     if (isLeader) reason = await transferLeadershipForDrain(parts)
-    await new Promise((resolve) => setTimeout(resolve, TRANSFER_RETRY_INTERVAL_MS))
+    await clock.pause(TRANSFER_RETRY_INTERVAL_MS)
   }
 }
 
@@ -43,11 +42,11 @@ export async function startOrCancelDrain(parts: ReplicaComponents, on: boolean):
  * reason.
  */
 export async function transferLeadershipForDrain(parts: ReplicaComponents): Promise<string> {
-  const { statusReports, member, mainLoopCallbacks } = parts
+  const { clock, statusReports, member, mainLoopCallbacks } = parts
   const to = pickNextLeaderId(parts)
   if (to === 0) return 'all other voters are unreachable, behind or draining'
-  statusReports.announceTransfer(member.term, to, monotonicMs())
-  return await mainLoopCallbacks.runAndWakeLoop(() => member.transferLeadership(to, monotonicMs()))
+  statusReports.announceTransfer(member.term, to, clock.now())
+  return await mainLoopCallbacks.runAndWakeLoop(() => member.transferLeadership(to, clock.now()))
 }
 
 /** Returns the best target for a leadership transfer, or 0 if no member is eligible. */

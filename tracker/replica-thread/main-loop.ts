@@ -1,26 +1,20 @@
 // Main loop of the replica thread. Drives the member and the membership controller, sleeps when idle, and
 // publishes the serving state to the front ends.
 
-import type { MessagePort } from 'node:worker_threads'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import { runEventLoop } from '../replica/event-loop.ts'
 import { encodeIdentity } from '../replica/membership/bootstrap/decide.ts'
 import { retiredIndexMemory } from '../swarm/peers/torrent-index.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
-import { monotonicMs, SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../threads/state.ts'
+import { SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../threads/state.ts'
 import { BackupStreams } from './backup.ts'
 import { createCommands, runCommand } from './commands.ts'
-import {
-  createComponents,
-  type ReplicaComponents,
-  type ReplicaStartupResources,
-  routeNetworkEvents,
-} from './components.ts'
+import { createComponents, type ReplicaComponents, routeNetworkEvents } from './components.ts'
 import { transferLeadershipForDrain } from './drain.ts'
-import type { ReplicaCommand } from './messages.ts'
 import { createShardController } from './shard.ts'
 import { ReplicaShutdown } from './shutdown.ts'
 import { Sleeper } from './sleeper.ts'
+import type { ReplicaStartupResources } from './startup.ts'
 import type { MainLoopState } from './status.ts'
 
 /** Interval between syncs of the log's checkpoint file. */
@@ -35,26 +29,22 @@ const MEMBERSHIP_UPKEEP_INTERVAL_MS = 200
  */
 const MIN_MEMORY_RELEASE_BYTES = 512 * 1024
 
-/**
- * Runs the member until it is stopped, then shuts down gracefully. Rejects on a Raft panic, a log failure or
- * a bug.
- */
-export async function runMainLoop(opened: ReplicaStartupResources, port: MessagePort): Promise<void> {
+/** Builds the replica's components and the loop that drives them. */
+export async function createMainLoop(opened: ReplicaStartupResources): Promise<MainLoop> {
   let running: MainLoop | null = null
-  const sleeper = new Sleeper()
+  const sleeper = new Sleeper(opened.clock)
   const parts = await createComponents(opened, {
-    runAndWakeLoop: (what) => sleeper.runAndWakeLoop(what),
-    onFramesReceived: () => running?.publishServingState(),
+    runAndWakeLoop: sleeper.runAndWakeLoop,
+    publishServingState: () => running?.publishServingState(),
     onRemovedFromCluster: (message) => running?.onRemovedFromCluster(message),
     onRejectedAsCopy: (message) => running?.onRejectedAsCopy(message),
   })
   running = new MainLoop(parts, sleeper)
-  if (parts.network !== null) routeNetworkEvents(parts, parts.network)
-  await running.run(port)
+  return running
 }
 
-class MainLoop implements MainLoopState {
-  private readonly components: ReplicaComponents
+export class MainLoop implements MainLoopState {
+  readonly components: ReplicaComponents
   private readonly sleeper: Sleeper
   readonly loopStats = { totalSyncMs: 0 }
   private readonly backups: BackupStreams
@@ -70,7 +60,8 @@ class MainLoop implements MainLoopState {
   /** The cluster version stored in the data directory's identity record. */
   private storedClusterVersion: number
   private releasedIndexBytes = MIN_MEMORY_RELEASE_BYTES - 1
-  private commitTimeoutCheck: NodeJS.Timeout | undefined
+  private commitTimeoutCheck: unknown
+  private logFlushTimer: unknown
   private nextUpkeepAtMs = Number.NEGATIVE_INFINITY
 
   constructor(parts: ReplicaComponents, sleeper: Sleeper) {
@@ -82,26 +73,31 @@ class MainLoop implements MainLoopState {
     this.shutdown = new ReplicaShutdown(parts, this.backups)
   }
 
-  async run(port: MessagePort): Promise<void> {
+  /**
+   * Runs the member until it is stopped, then shuts down gracefully. Rejects on a Raft panic, a log failure
+   * or a bug.
+   */
+  async run(): Promise<void> {
     const { components, shutdown, backups } = this
-    const { member, log, emitToMainThread, swarmTable, incarnations, changeFeed, servingState } = components
+    const { member, log, clock, network, changeFeed, servingState } = components
+    if (network !== null) routeNetworkEvents(components, network)
     const commands = createCommands(components, backups, shutdown, this)
-    // thread.ts handles updates of keys and addresses, because they can arrive before there is a member.
-    port.on('message', (command: ReplicaCommand) => {
+    // startup.ts handles updates of keys and addresses, because they can arrive before there is a member.
+    components.onCommand((command) => {
       this.sleeper.runAndWakeLoop(() => {
         if (command.kind === 'call') runCommand(components, commands, command)
         if (command.kind === 'stop') shutdown.beginShutdown(command)
       })
       if (shutdown.isShuttingDown) this.publishServingState()
     })
-    emitToMainThread({ kind: 'open', store: swarmTable.buffers })
-    const flushing = setInterval(() => this.flushLogAndReleaseMemory(), LOG_FLUSH_INTERVAL_MS)
+    components.emitToMainThread({ kind: 'open', store: components.swarmTable.buffers })
+    this.scheduleLogFlush()
     this.shardController = createShardController(components, shutdown)
     await runEventLoop(
       {
         member,
         log,
-        now: monotonicMs,
+        now: clock.now,
         beforeIteration: (nowMs) => this.beforeIteration(nowMs),
         publishMemberState: () => this.publishServingState(),
         waitForWork: () =>
@@ -111,7 +107,7 @@ class MainLoop implements MainLoopState {
             (nowMs) => this.nextWakeupAtMs(nowMs),
             (nowMs) => member.isAwaitingEarlierCommit(nowMs),
           ),
-        pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
+        pause: clock.pause,
         onWriteError: (error) => {
           this.diskError = error?.message ?? ''
         },
@@ -119,13 +115,12 @@ class MainLoop implements MainLoopState {
       },
       this.loopStats,
     ).catch((error: unknown) => this.onLoopError(error))
-    clearInterval(flushing)
-    clearTimeout(this.commitTimeoutCheck)
+    clock.clearTimeout(this.logFlushTimer)
+    clock.clearTimeout(this.commitTimeoutCheck)
     // Persist the records of the other members' latest process starts, so that an old copy of a data
     // directory is still detected after a full cluster restart.
-    await incarnations.save(log)
+    await components.incarnations.save(log)
     await shutdown.finishShutdown()
-    port.close()
   }
 
   /**
@@ -151,23 +146,23 @@ class MainLoop implements MainLoopState {
   onRemovedFromCluster(message: string): void {
     if (this.removalReason !== '') return
     this.removalReason = message
-    this.components.member.markRemovedFromCluster(monotonicMs())
+    this.components.member.markRemovedFromCluster(this.components.clock.now())
     this.components.emitToMainThread({ kind: 'removed', message })
     this.publishServingState()
   }
 
   /** Advances snapshot transfers, status reports and automatic membership changes between loop iterations. */
   private beforeIteration(nowMs: number): void {
-    const { snapshotTransfers, membershipController, statusReports, member, incarnations, log } =
+    const { snapshotTransfers, membershipController, statusReports, member, incarnations, log, network } =
       this.components
     this.scheduleCommitTimeoutCheck()
     if (snapshotTransfers === null) return
-    this.components.network?.reportAddressChanges()
+    network?.reportAddressChanges()
     if (snapshotTransfers.nextDueMs() <= nowMs) snapshotTransfers.startAndExpireTransfers(nowMs)
     if (nowMs < this.nextUpkeepAtMs) return
     this.nextUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
-    this.components.network?.checkForAddressChanges()
-    void this.components.network?.findLostMembers(nowMs)
+    network?.checkForAddressChanges()
+    void network?.findLostMembers(nowMs)
     this.components.webSocketRelay.reportReachableMembers()
     // Report a member's restart at once, so that all members can detect an old copy of its data directory.
     statusReports.send(nowMs, incarnations.saveUrgency === 'now')
@@ -186,11 +181,12 @@ class MainLoop implements MainLoopState {
    * replica sleeps.
    */
   private scheduleCommitTimeoutCheck(): void {
-    this.commitTimeoutCheck ??= setTimeout(() => {
+    const { clock, member, network } = this.components
+    this.commitTimeoutCheck ??= clock.setTimeout(() => {
       this.commitTimeoutCheck = undefined
-      this.components.member.timeOutWaitingChanges(monotonicMs())
+      member.timeOutWaitingChanges(clock.now())
       this.shardController?.tick()
-      if (this.components.network !== null || !this.sleeper.isSleeping) this.scheduleCommitTimeoutCheck()
+      if (network !== null || !this.sleeper.isSleeping) this.scheduleCommitTimeoutCheck()
     }, COMMIT_TIMEOUT_CHECK_INTERVAL_MS)
   }
 
@@ -206,7 +202,7 @@ class MainLoop implements MainLoopState {
 
   /** Writes the lease and serving state that front ends check before responding. */
   publishServingState(): void {
-    const { servingState, member, isBootstrapped, emitToMainThread } = this.components
+    const { servingState, clock, member, isBootstrapped, emitToMainThread } = this.components
     servingState.setLeadershipPeriod(member.leaseTracker.tenure.leadingSinceMs, member.leaseUntilMs)
     servingState.setLeaseUntil(member.leaseUntilMs)
     const full = member.lacksWritableMajority || this.diskError !== ''
@@ -215,7 +211,7 @@ class MainLoop implements MainLoopState {
       isBootstrapped() &&
       this.shardRoutes.unavailableReason === '' &&
       !this.shutdown.isShuttingDown &&
-      member.canServeReads(monotonicMs())
+      member.canServeReads(clock.now())
     if (!serving) {
       if (servingState.state === SERVING) servingState.setState(WAITING_FOR_LEADER_OR_LEASE)
       return
@@ -238,8 +234,16 @@ class MainLoop implements MainLoopState {
     native?.releaseZeroPages(zeros)
   }
 
+  private scheduleLogFlush(): void {
+    this.logFlushTimer = this.components.clock.setTimeout(
+      () => this.flushLogAndReleaseMemory(),
+      LOG_FLUSH_INTERVAL_MS,
+    )
+  }
+
   private flushLogAndReleaseMemory(): void {
     const { log, swarmTable, identity } = this.components
+    this.scheduleLogFlush()
     void this.releaseUnusedIndexMemory()
     if (log.writeFailure !== null) return
     void log.flush().catch(() => {})

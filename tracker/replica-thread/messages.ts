@@ -4,7 +4,7 @@
 import type { MessagePort } from 'node:worker_threads'
 import type { TrackerConfig } from '../config/types.ts'
 import type { ShardFrontEnds } from '../shard/forward/network.ts'
-import type { StoreBuffers } from '../swarm/table/layout.ts'
+import type { StoreBuffers, TableLimits } from '../swarm/table/layout.ts'
 import type { Settings } from '../swarm/table/settings.ts'
 import type { FrontEndRingBuffers } from '../threads/producer.ts'
 
@@ -17,6 +17,8 @@ export type ReplicaOptions = Pick<
   > & {
     /** Bootstrap settings for a new cluster. An existing cluster uses those in its log. */
     readonly bootstrapSettings: Settings
+    /** Table capacities for a new cluster. By default they follow from `memoryBytes`. */
+    readonly bootstrapLimits?: TableLimits
     readonly servingStateBuffer: SharedArrayBuffer
     /** The front ends' ring buffers. The Raft log identifies a front end by its index in this array. */
     readonly frontEndRingBuffers: readonly FrontEndRingBuffers[]
@@ -28,6 +30,8 @@ export type ReplicaOptions = Pick<
     readonly shardFrontEnds?: ShardFrontEnds
     /** Maximum time that a change waits to be committed. Its outcome is then reported as unknown. */
     readonly requestTimeoutMs?: number
+    /** Size of the parts in which a snapshot is sent. The simulator makes them small. */
+    readonly snapshotPartBytes?: number
     /** Null or absent for a standalone replica, which others cannot join. */
     readonly cluster?: ClusterOptions | null
     /**

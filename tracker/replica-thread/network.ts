@@ -2,60 +2,53 @@
 // replicas, snapshot streams and address changes. It is created before the member, because bootstrap needs
 // it, and serves the member afterwards. Membership decisions are made elsewhere.
 
-import { randomBytes } from 'node:crypto'
 import {
   type AdvertisedAddress,
   AdvertisedAddresses,
   type IncarnationState,
 } from '../replica/directory/advertised-addresses.ts'
 import { type Directory, memberDisplayName, parseMemberAddress } from '../replica/directory/directory.ts'
-import {
-  queryIdentity,
-  queryReplica,
-  type ReplicaQueryOptions,
-} from '../replica/membership/bootstrap/probe.ts'
+import { queryIdentity, type ReplicaQueryOptions } from '../replica/membership/bootstrap/probe.ts'
 import { MembersNotInDirectory } from '../replica/membership/unknown-members.ts'
-import type { Frame, RaftHeaderFields } from '../replica/transport/frames/frame.ts'
 import type { Hello, IncarnationInfo, Rejection } from '../replica/transport/frames/frame-body.ts'
 import {
   APPENDS_CHANNEL,
-  type Channel,
   type InjectedNetworkFault,
   type LocalIdentity,
   type Peer,
   type ProcessWithSameMemberId,
-  type StreamBegin,
-  type StreamSink,
   type TransportCallbacks,
 } from '../replica/transport/frames/types.ts'
 import type { NetworkKeys } from '../replica/transport/psk.ts'
-import { MAX_PEERS, TcpTransport } from '../replica/transport/tcp.ts'
-import { monotonicMs } from '../threads/state.ts'
+import { MAX_PEERS } from '../replica/transport/tcp.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
+import type { ReplicaHost, ReplicaTransport } from './host.ts'
 import type { ClusterOptions } from './messages.ts'
 
-/** Handles events from other replicas. A placeholder does so until this replica is a cluster member. */
-export type NetworkEventHandler = {
-  onFrame(frame: Frame): void
-  onReadFinished(): void
-  fillRaftHeaderFields(to: number, stamp: RaftHeaderFields): void
-  rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null
+/** Handles events from other replicas once this replica is a cluster member. */
+type NetworkEventHandler = Pick<
+  TransportCallbacks,
+  | 'onFrame'
+  | 'onReadFinished'
+  | 'fillRaftHeaderFields'
+  | 'rejectionForHello'
+  | 'onMemberStarted'
+  | 'onRejectedByMember'
+  | 'onStreamBegin'
+  | 'onQuery'
+> & {
   onMemberConnected(member: number): void
-  onMemberStarted(member: number): void
-  onRejectedByMember(member: number, rejection: Rejection): void
-  onStreamBegin(begin: StreamBegin): StreamSink | Rejection
-  onQuery(query: Uint8Array): Promise<Uint8Array>
   /** Reports that a member, possibly this one, has changed its network address. */
-  onMemberAddressChanged?(message: string): void
+  onMemberAddressChanged(message: string): void
   /**
    * Returns whether the process that advertised an address is the member's current one, unconfirmed or
    * superseded.
    */
-  incarnationState?(advertised: AdvertisedAddress): IncarnationState
+  incarnationState(advertised: AdvertisedAddress): IncarnationState
   /** Returns the leader's ID, or 0 if it is unknown. */
-  currentLeaderId?(): number
+  currentLeaderId(): number
   /** Returns true once the entries that were in the log at startup are applied. */
-  isLogReplayDone?(): boolean
+  isLogReplayDone(): boolean
 }
 
 /** Interval at which the addresses in the peers file are queried to find disconnected members. */
@@ -67,91 +60,81 @@ const NOT_A_MEMBER_YET_REJECTION: Rejection = {
 }
 
 export class Network {
+  private readonly host: ReplicaHost
   private readonly options: ClusterOptions
   readonly networkKeys: NetworkKeys
   private readonly seedAddresses: () => readonly string[]
-  private readonly initialIdentity: LocalIdentity
-  private clusterAndMemberId = { clusterId: '', id: 0 }
-  private handler: NetworkEventHandler
-  private localStartCount = 0
+  private localIdentity: LocalIdentity
+  /** Null during bootstrap. */
+  private handler: NetworkEventHandler | null = null
   private hasUnreportedMoves = false
   /** The last address change message reported for each member. */
   private readonly lastMoveMessages = new Map<number, string>()
   private readonly unknownMembers = new MembersNotInDirectory()
   private readonly advertisedAddresses = new AdvertisedAddresses(
-    (advertised) => this.handler.incarnationState?.(advertised) ?? 'unconfirmed',
+    (advertised) => this.handler?.incarnationState(advertised) ?? 'unconfirmed',
   )
   /** The members' changed addresses at the last check, serialized to detect changes. */
   private lastChangedAddressesText = ''
-  private processStartNonce = ''
   /** Addresses from the peers file at which members were found, by member ID. */
   private readonly discoveredAddresses = new Map<number, string>()
   private lastMemberSearchAtMs = Number.NEGATIVE_INFINITY
-  private membership: { readonly directory: Directory; readonly id: number } | null = null
-  readonly transport: TcpTransport
+  /** The replicated list of members. Null during bootstrap. */
+  private directory: Directory | null = null
+  readonly transport: ReplicaTransport
 
   /**
    * `networkKeys` and `seedAddresses` (`--peers-file`) are read on each use, so that updates take effect.
    * `query` handles queries until there is a member.
    */
   constructor(
+    host: ReplicaHost,
     options: ClusterOptions,
     networkKeys: NetworkKeys,
     name: string,
-    clusterVersion: number,
     query: (bytes: Uint8Array) => Promise<Uint8Array>,
     seedAddresses: () => readonly string[],
   ) {
+    this.host = host
     this.options = options
     this.seedAddresses = seedAddresses
     this.networkKeys = networkKeys
-    this.initialIdentity = {
+    this.localIdentity = {
       clusterId: '',
       id: 0,
       name,
       address: options.address,
-      maxClusterVersion: clusterVersion,
+      maxClusterVersion: host.maxClusterVersion,
       incarnation: 0,
     }
-    this.handler = {
-      onFrame: () => {},
-      onReadFinished: () => {},
-      fillRaftHeaderFields: () => {},
-      rejectionForHello: () => NOT_A_MEMBER_YET_REJECTION,
-      onMemberConnected: () => {},
-      onMemberStarted: () => {},
-      onRejectedByMember: () => {},
-      onStreamBegin: () => NOT_A_MEMBER_YET_REJECTION,
-      onQuery: query,
-    }
-    this.transport = new TcpTransport({
-      localIdentity: this.initialIdentity,
+    this.transport = host.createTransport({
+      localIdentity: this.localIdentity,
       listen: { host: options.replicaHost, port: options.replicaPort },
       networkKeys,
-      callbacks: this.createTransportCallbacks(),
-      now: monotonicMs,
-      random: () => randomBytes(4).readUInt32LE() / 2 ** 32,
+      callbacks: this.createTransportCallbacks(query),
+      now: host.clock.now,
+      random: () => host.randomBytes(4).readUInt32LE() / 2 ** 32,
       keepaliveMs: options.keepaliveMs,
       maxMissedKeepalives: MAX_MISSED_KEEPALIVES,
     })
   }
 
-  private createTransportCallbacks(): TransportCallbacks {
+  private createTransportCallbacks(handleBootstrapQuery: TransportCallbacks['onQuery']): TransportCallbacks {
     return {
-      onFrame: (frame) => this.handler.onFrame(frame),
-      onReadFinished: () => this.handler.onReadFinished(),
-      fillRaftHeaderFields: (to, stamp) => this.handler.fillRaftHeaderFields(to, stamp),
+      onFrame: (frame) => this.handler?.onFrame(frame),
+      onReadFinished: () => this.handler?.onReadFinished(),
+      fillRaftHeaderFields: (to, stamp) => this.handler?.fillRaftHeaderFields(to, stamp),
       rejectionForHello: (hello, rival) => this.rejectionForHello(hello, rival),
-      onChannelUp: (member, channel: Channel) => {
-        if (channel === APPENDS_CHANNEL) this.handler.onMemberConnected(member)
+      onChannelUp: (member, channel) => {
+        if (channel === APPENDS_CHANNEL) this.handler?.onMemberConnected(member)
       },
       onChannelDown: () => {},
-      onMemberStarted: (member) => this.handler.onMemberStarted(member),
-      onRejectedByMember: (member, rejection) => this.handler.onRejectedByMember(member, rejection),
+      onMemberStarted: (member, incarnation) => this.handler?.onMemberStarted(member, incarnation),
+      onRejectedByMember: (member, rejection) => this.handler?.onRejectedByMember(member, rejection),
       onConnectionStateChanged: () => {},
       onIncomingRejected: () => {},
-      onStreamBegin: (begin) => this.handler.onStreamBegin(begin),
-      onQuery: (query) => this.handler.onQuery(query),
+      onStreamBegin: (begin) => this.handler?.onStreamBegin(begin) ?? NOT_A_MEMBER_YET_REJECTION,
+      onQuery: (query) => this.handler?.onQuery(query) ?? handleBootstrapQuery(query),
     }
   }
 
@@ -163,30 +146,22 @@ export class Network {
     handler: NetworkEventHandler,
   ): void {
     this.handler = handler
-    this.localStartCount = incarnationInfo.incarnation
-    this.processStartNonce = incarnationInfo.nonce
-    this.clusterAndMemberId = { clusterId, id }
-    this.transport.setLocalIdentity({
-      ...this.initialIdentity,
-      clusterId,
-      id,
-      incarnation: incarnationInfo.incarnation,
-      incarnationInfo,
-    })
+    const { incarnation } = incarnationInfo
+    this.localIdentity = { ...this.localIdentity, clusterId, id, incarnation, incarnationInfo }
+    this.transport.setLocalIdentity(this.localIdentity)
   }
 
   /** Updates the replicas to connect to from the replicated list of members and their addresses. */
-  setMemberDirectory(directory: Directory, id: number): void {
-    const before = this.membership?.directory
-    this.membership = { directory, id }
-    if (before !== undefined && this.handler.isLogReplayDone?.() === true)
-      this.reportCommittedMoves(before, directory)
-    const { localStartCount, processStartNonce } = this
+  setMemberDirectory(directory: Directory): void {
+    const before = this.directory
+    this.directory = directory
+    if (before !== null && this.handler!.isLogReplayDone()) this.reportCommittedMoves(before, directory)
+    const { id, incarnation, incarnationInfo } = this.localIdentity
     this.recordAdvertisedAddress({
       id,
       address: this.options.address,
-      incarnation: localStartCount,
-      nonce: processStartNonce,
+      incarnation,
+      nonce: incarnationInfo!.nonce,
     })
     this.updateTransportPeers()
   }
@@ -196,18 +171,18 @@ export class Network {
     for (const { id, address } of now.members) {
       const was = before.members.find((m) => m.id === id)?.address ?? address
       if (was !== address)
-        this.handler.onMemberAddressChanged?.(
+        this.handler?.onMemberAddressChanged(
           `the cluster recorded the new address ${address} for ${memberDisplayName(now, id)} (was ${was})`,
         )
     }
   }
 
   private updateTransportPeers(): void {
-    if (this.membership === null) return
-    const { directory, id } = this.membership
+    const { directory, localIdentity } = this
+    if (directory === null) return
     const moved = new Map(this.addressesToDial().map((m) => [m.id, m.address]))
     const named = new Map(this.options.initialMembers.map((m) => [m.name, m.address]))
-    const peers = this.unknownMembers.peersToDial(directory, id).map((peer): Peer => {
+    const peers = this.unknownMembers.peersToDial(directory, localIdentity.id).map((peer): Peer => {
       const alternativeAddress = parseMemberAddress(
         moved.get(peer.id) ?? this.discoveredAddresses.get(peer.id) ?? named.get(peer.name) ?? '',
       )
@@ -218,27 +193,21 @@ export class Network {
 
   /** Returns the members whose advertised or observed address differs from the one in the Raft log. */
   changedMemberAddresses(): readonly AdvertisedAddress[] {
-    const { membership, handler } = this
-    return membership === null
+    const { directory, handler } = this
+    return directory === null
       ? []
-      : this.advertisedAddresses.changedAddressesToReport(
-          membership.directory,
-          handler.currentLeaderId?.() ?? 0,
-        )
+      : this.advertisedAddresses.changedAddressesToReport(directory, handler!.currentLeaderId())
   }
 
   private addressesToDial(): readonly AdvertisedAddress[] {
-    const { membership, handler } = this
-    return membership === null
-      ? []
-      : this.advertisedAddresses.addressesToDial(membership.directory, handler.currentLeaderId?.() ?? 0)
+    return this.advertisedAddresses.addressesToDial(this.directory!, this.handler!.currentLeaderId())
   }
 
   /** Records a member's address, as advertised by itself or observed by another member. */
   recordAdvertisedAddress(advertised: AdvertisedAddress): void {
-    const { membership } = this
-    if (membership === null) return
-    this.advertisedAddresses.recordAddress(membership.directory, advertised)
+    const { directory } = this
+    if (directory === null) return
+    this.advertisedAddresses.recordAddress(directory, advertised)
     this.checkForAddressChanges()
   }
 
@@ -266,7 +235,7 @@ export class Network {
       return
     this.lastMemberSearchAtMs = nowMs
     if (this.transport.status().every((peer) => peer.state === 'connected' || peer.state === 'cut')) return
-    const { clusterId, id: self } = this.clusterAndMemberId
+    const { clusterId, id: self } = this.localIdentity
     const queryOptions = this.queryOptions()
     const found = this.seedAddresses().map(async (address) => {
       const to = parseMemberAddress(address)
@@ -282,17 +251,18 @@ export class Network {
   private queryOptions(): ReplicaQueryOptions {
     return {
       networkKeys: this.networkKeys,
-      now: monotonicMs,
-      name: this.initialIdentity.name,
+      now: this.host.clock.now,
+      name: this.localIdentity.name,
       onWrongKey: (address, key) => this.transport.recordWrongKey(address, key),
     }
   }
 
   private rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null {
-    const rejection = this.handler.rejectionForHello(hello, rival)
-    const { membership } = this
-    if (rejection !== null || membership === null) return rejection
-    if (this.unknownMembers.recordConnection(membership.directory, hello)) this.updateTransportPeers()
+    const { directory, handler } = this
+    if (directory === null) return NOT_A_MEMBER_YET_REJECTION
+    const rejection = handler!.rejectionForHello(hello, rival)
+    if (rejection !== null) return rejection
+    if (this.unknownMembers.recordConnection(directory, hello)) this.updateTransportPeers()
     const { from: id, address = '', incarnation, incarnationInfo } = hello
     this.recordAdvertisedAddress({
       id,
@@ -309,13 +279,13 @@ export class Network {
    * current.
    */
   reportAddressChanges(): void {
-    const { membership } = this
-    if (!this.hasUnreportedMoves || membership === null || this.handler.isLogReplayDone?.() !== true) return
+    const { directory } = this
+    if (!this.hasUnreportedMoves || directory === null || !this.handler!.isLogReplayDone()) return
     this.hasUnreportedMoves = false
     for (const { id, address } of this.changedMemberAddresses()) {
-      const was = membership.directory.members.find((m) => m.id === id)!.address
-      const message = `${memberDisplayName(membership.directory, id)} moved to ${address}; its recorded address is still ${was || 'unknown'}`
-      if (this.lastMoveMessages.get(id) !== message) this.handler.onMemberAddressChanged?.(message)
+      const was = directory.members.find((m) => m.id === id)!.address
+      const message = `${memberDisplayName(directory, id)} moved to ${address}; its recorded address is still ${was || 'unknown'}`
+      if (this.lastMoveMessages.get(id) !== message) this.handler?.onMemberAddressChanged(message)
       this.lastMoveMessages.set(id, message)
     }
   }
@@ -330,7 +300,7 @@ export class Network {
     const to = parseMemberAddress(address)
     if (to === null)
       return Promise.reject(new Error(`invalid replica address "${address}": expected host:port`))
-    return queryReplica(to, query, this.queryOptions())
+    return this.host.queryReplica(to, query, this.queryOptions())
   }
 
   /** Injects a network fault. Returns false if the member is unknown or fault injection is disabled. */

@@ -3,7 +3,7 @@
 // If it cannot leave, it keeps the data and reports why.
 
 import { leaveCluster } from '../replica/membership/leave.ts'
-import { monotonicMs, STOPPING } from '../threads/state.ts'
+import { STOPPING } from '../threads/state.ts'
 import type { BackupStreams } from './backup.ts'
 import type { ReplicaComponents } from './components.ts'
 import type { ReplicaCommand } from './messages.ts'
@@ -41,17 +41,17 @@ export class ReplicaShutdown {
   }
 
   beginShutdown({ commandId, purge }: Extract<ReplicaCommand, { kind: 'stop' }>): void {
-    const { member, network } = this.components
+    const { clock, member, network } = this.components
     const leavesCluster = purge && member.otherMemberIds.length > 0 && network !== null
     const stop = {
       commandId,
       purge,
-      deadlineMs: monotonicMs() + GRACEFUL_STOP_TIMEOUT_MS,
+      deadlineMs: clock.now() + GRACEFUL_STOP_TIMEOUT_MS,
       isTransferStartedOrUnneeded: false,
       leaveClusterError: '',
     }
     if (leavesCluster) {
-      stop.deadlineMs = monotonicMs() + LEAVE_CLUSTER_TIMEOUT_MS
+      stop.deadlineMs = clock.now() + LEAVE_CLUSTER_TIMEOUT_MS
       stop.leaveClusterError = 'timed out leaving the cluster'
       void this.leaveCluster(stop)
     }
@@ -61,19 +61,19 @@ export class ReplicaShutdown {
   /** Removes this member from the cluster, which must happen before its data is deleted. */
   private async leaveCluster(stop: StopRequest): Promise<void> {
     const { components } = this
-    const { identity, membershipController, mainLoopCallbacks } = components
+    const { clock, identity, membershipController, mainLoopCallbacks } = components
     const network = components.network!
     stop.leaveClusterError = await leaveCluster({
       identity,
       clusterView: () => buildClusterView(components),
       controller: membershipController,
       sendQuery: (address, query) => network.queryReplicaAt(address, query),
-      now: monotonicMs,
-      pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
+      now: clock.now,
+      pause: clock.pause,
       deadlineMs: stop.deadlineMs,
     })
     mainLoopCallbacks.runAndWakeLoop(() => {
-      stop.deadlineMs = monotonicMs() + GRACEFUL_STOP_TIMEOUT_MS
+      stop.deadlineMs = clock.now() + GRACEFUL_STOP_TIMEOUT_MS
       stop.isTransferStartedOrUnneeded = true
     })
   }
@@ -84,9 +84,9 @@ export class ReplicaShutdown {
    */
   advance(): boolean {
     const { stopRequest } = this
-    const { member, log, changeFeed } = this.components
+    const { clock, member, log, changeFeed } = this.components
     if (stopRequest === null) return false
-    const nowMs = monotonicMs()
+    const nowMs = clock.now()
     if (nowMs >= stopRequest.deadlineMs || log.writeFailure !== null) return true
     if (stopRequest.leaveClusterError !== '' && !stopRequest.isTransferStartedOrUnneeded) return false
     if (!stopRequest.isTransferStartedOrUnneeded && member.replica.isLeader && !member.replica.isSoleVoter) {

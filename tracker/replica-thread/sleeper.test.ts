@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
+import { systemClock } from './host.ts'
 import { Sleeper } from './sleeper.ts'
 
 /** Creates a fake queue of swarm changes. `arrive` submits a change and wakes the replica thread. */
@@ -20,7 +21,7 @@ function createFakeChangeFeed() {
 test('a change that arrives while the replica thread computes its sleep deadline wakes it', async () => {
   const { control, feed, arrive } = createFakeChangeFeed()
   let awake = false
-  const sleep = new Sleeper().sleep(feed, control, (nowMs) => {
+  const sleep = new Sleeper(systemClock).sleep(feed, control, (nowMs) => {
     arrive()
     return nowMs + 500
   })
@@ -31,7 +32,7 @@ test('a change that arrives while the replica thread computes its sleep deadline
 
 test('a new change wakes the sleeping replica thread, unless other changes are already waiting', async () => {
   const { control, feed, arrive } = createFakeChangeFeed()
-  const sleeper = new Sleeper()
+  const sleeper = new Sleeper(systemClock)
   const alone = sleeper.sleep(feed, control, (nowMs) => nowMs + 500)
   arrive()
   await alone

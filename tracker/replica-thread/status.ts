@@ -4,8 +4,7 @@
 import type { EventLoopStats } from '../replica/event-loop.ts'
 import { nextVersionUpgrade, type VersionUpgrade } from '../replica/membership/cluster-version.ts'
 import { numberTakenMessage } from '../replica/membership/renumber.ts'
-import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
-import { monotonicMs, SERVING } from '../threads/state.ts'
+import { SERVING } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import type { ReplicaComponents } from './components.ts'
 
@@ -24,7 +23,7 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
   const { options, log, identity, member, servingState, membershipController, changeFeed } = parts
   const { diskError, removalReason, loopStats } = loopState
   const { replica } = member
-  const nowMs = monotonicMs()
+  const nowMs = parts.clock.now()
   const isJointConfiguration = replica.confState.votersOutgoing.length > 0
   return {
     id: identity.memberId,
@@ -98,7 +97,15 @@ const describeShortIdConflict = ({
 }
 
 const nextClusterVersionUpgrade = (
-  { swarmTable, member, membersMachine, statusReports, identity, keepaliveMs }: ReplicaComponents,
+  {
+    swarmTable,
+    member,
+    membersMachine,
+    statusReports,
+    identity,
+    keepaliveMs,
+    maxClusterVersion,
+  }: ReplicaComponents,
   nowMs: number,
 ): VersionUpgrade => {
   const { peers } = member
@@ -113,7 +120,7 @@ const nextClusterVersionUpgrade = (
     }
   })
   const own = {
-    maxSupportedVersion: MAX_CLUSTER_VERSION,
+    maxSupportedVersion: maxClusterVersion,
     agreedUpgradeVersion: statusReports.reportOf(identity.memberId)?.agreedUpgradeVersion ?? 0,
   }
   return nextVersionUpgrade(
@@ -157,7 +164,7 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
       /** True if the member reports that its disk writes fail. */
       diskFailing: isLocalReplica ? diskError !== '' : (peerState?.diskFailing ?? false),
       /** The highest cluster version that the member supports, or 0 if it is unknown. */
-      clusterVersion: isLocalReplica ? MAX_CLUSTER_VERSION : (connection?.maxClusterVersion ?? 0),
+      clusterVersion: isLocalReplica ? parts.maxClusterVersion : (connection?.maxClusterVersion ?? 0),
       /**
        * The member's start count (incarnation) that this replica accepts as current, or 0 for none.
        */

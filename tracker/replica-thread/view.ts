@@ -1,18 +1,16 @@
 // Builds this member's current view of the cluster, which is the input to membership decisions.
 
-import type { Directory } from '../replica/directory/directory.ts'
 import { type ClusterView, viewFromMember } from '../replica/membership/view.ts'
-import { monotonicMs } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import type { MemberComponents } from './components.ts'
-import type { MemberReports } from './status-report.ts'
 
 export function buildClusterView(parts: MemberComponents): ClusterView {
   const { identity, options, statusReports, keepaliveMs } = parts
-  const nowMs = monotonicMs()
+  const { directory } = parts.membersMachine
+  const nowMs = parts.clock.now()
   return {
     selfId: identity.memberId,
-    ...viewFromMember(parts.member, parts.membersMachine.directory, nowMs),
+    ...viewFromMember(parts.member, directory, nowMs),
     deadAfterSilenceMs: keepaliveMs * MAX_MISSED_KEEPALIVES,
     maxVoters: options.cluster?.maxVoters ?? 1,
     autoPromoteLearners: options.cluster?.autoPromote ?? false,
@@ -21,13 +19,7 @@ export function buildClusterView(parts: MemberComponents): ClusterView {
     changedMemberAddresses: parts.member.canServeReads(nowMs)
       ? (parts.network?.changedMemberAddresses() ?? [])
       : [],
-    desiredNumbers: requestedShortIdsOf(parts.membersMachine.directory, statusReports),
+    desiredNumbers: new Map(directory.members.map(({ id }) => [id, statusReports.reportOf(id)?.number ?? 0])),
     controlAddressOf: (id) => statusReports.reportOf(id)?.control ?? '',
   }
 }
-
-/** Returns the member numbers (`--id`) that members request in their status reports. */
-export const requestedShortIdsOf = (
-  { members }: Directory,
-  reports: Pick<MemberReports, 'reportOf'>,
-): Map<number, number> => new Map(members.map(({ id }) => [id, reports.reportOf(id)?.number ?? 0]))

@@ -1,6 +1,5 @@
-// The production event loop for a member: runs iterations, awaits disk writes, sleeps, and recovers the log
-// after write failures. It makes no Raft decisions, so the simulator can drive the same member in virtual
-// time.
+// The event loop of a member: runs iterations, awaits disk writes, sleeps, and recovers the log after write
+// failures. It makes no Raft decisions.
 
 import { type LogStore, LogWriteFailed } from './log/log.ts'
 import type { Member } from './member.ts'

@@ -12,7 +12,7 @@ import {
   KIND_REMOVE_PEER,
   SEEDER_FLAG,
 } from '../swarm/table/change.ts'
-import { allocateFrontEndRings } from '../threads/producer.ts'
+import type { FrontEndRingBuffers } from '../threads/producer.ts'
 import { ChangeRing, WORDS_PER_CHANGE_RECORD } from '../threads/ring.ts'
 import type { SharedReplicaState } from '../threads/state.ts'
 
@@ -23,20 +23,19 @@ const SWARM_COUNT = 3
 const PEER_ID_COUNT = 40
 
 export class SimulatedBrowserPeers {
-  readonly ringBuffers = allocateFrontEndRings(256, 64)
-  private readonly changeRing = new ChangeRing(this.ringBuffers.changeRingBuffer)
+  private readonly changeRing: ChangeRing
   private readonly random: Random
   private readonly dependencies: {
     readonly clock: MemberClock
     readonly sharedServingState: SharedReplicaState
+    readonly ringBuffers: FrontEndRingBuffers
   }
-  private readonly onChangesSubmitted: () => void
   private scheduledRoundCount = 0
 
-  constructor(parts: SimulatedBrowserPeers['dependencies'], seed: number, published: () => void) {
+  constructor(parts: SimulatedBrowserPeers['dependencies'], seed: number) {
     this.dependencies = parts
     this.random = new Random(seed)
-    this.onChangesSubmitted = published
+    this.changeRing = new ChangeRing(parts.ringBuffers.changeRingBuffer)
     this.scheduleNextRound()
   }
 
@@ -73,7 +72,7 @@ export class SimulatedBrowserPeers {
     }
     if (changeRing.readableCount() > 0 || canSubmit) {
       changeRing.publishToConsumer()
-      this.onChangesSubmitted()
+      sharedServingState.wakeReplicaThread()
     }
     this.scheduleNextRound()
   }

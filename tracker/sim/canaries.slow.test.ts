@@ -11,14 +11,14 @@ const MAX_SEEDS_TO_FIND_BUG = 100
 
 /**
  * For each injected bug, the violation message that the simulator must report. Where random runs would take
- * too long to find it, also the faults, run length, cluster size and first seed to use.
+ * too long to find it, also the faults, run length and cluster size to use.
  */
 const EXPECTED_VIOLATIONS: Record<
   InjectedBug,
   readonly [
     check: RegExp,
     faults?: readonly Fault[],
-    run?: { faultPeriodTicks?: number; memberCount?: number; firstSeed?: number },
+    run?: { faultPeriodTicks?: number; memberCount?: number },
   ]
 > = {
   'acks-before-commit': [/its change is not in the history/],
@@ -43,7 +43,7 @@ const EXPECTED_VIOLATIONS: Record<
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],
   // A rolled-back member may also cause 'no progress': the leader never resends the entries that it lost.
   'admits-copies': [/older copy of its disk|copy of m\d|runs from a copied disk|no progress/, ['rollBack']],
-  'records-copy-address': [/at the address of a copy/, ['duplicate'], { memberCount: 5, firstSeed: 41 }],
+  'records-copy-address': [/at the address of a copy/, ['duplicate'], { memberCount: 5 }],
   'rejects-members': [/was notified of its removal but is still a member/],
   'skips-event-commit': [/lost update/],
   'serves-expired-requests': [/after it arrived: a stale request/, ['pause']],
@@ -56,8 +56,8 @@ const EXPECTED_VIOLATIONS: Record<
 
 for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[])
   test(`the simulator detects an injected bug: ${INJECTED_BUG_DESCRIPTIONS[injectedBug]}`, async () => {
-    const [check, faults = null, { firstSeed = 1, ...run } = {}] = EXPECTED_VIOLATIONS[injectedBug]
-    for (let seed = firstSeed; seed < firstSeed + MAX_SEEDS_TO_FIND_BUG; seed++) {
+    const [check, faults = null, run = {}] = EXPECTED_VIOLATIONS[injectedBug]
+    for (let seed = 1; seed <= MAX_SEEDS_TO_FIND_BUG; seed++) {
       const { firstViolation } = await runSimulation({
         seed,
         memberCount: 3,

@@ -1,11 +1,10 @@
-// Canaries: deliberately injected bugs that the simulator must detect. Each is a wrapper around the component
-// that it breaks. Production code never uses them.
+// Canaries: deliberately planted bugs that the simulator must detect. Each changes a method or an option of
+// the production components of one simulated process. host.ts describes them.
 
-import type { Random } from '@skep/testing/sim/random.ts'
-import type { LogDisk } from '../replica/log/disk.ts'
-import type { LogStore, LogWriteBatch } from '../replica/log/log.ts'
-import type { StateMachine } from '../replica/ready-loop/state-machine.ts'
-import type { Rejection } from '../replica/transport/frames/frame-body.ts'
+import type { LogStore } from '../replica/log/log.ts'
+import type { ReplicaComponents } from '../replica-thread/components.ts'
+import type { ReplicaHost } from '../replica-thread/host.ts'
+import type { ReplicaOptions } from '../replica-thread/messages.ts'
 import { ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NO_UPDATE, Announcer } from '../swarm/queries/announce.ts'
 import {
   CHANGE_INFO_HASH_OFFSET,
@@ -17,159 +16,119 @@ import {
   STARTED_EVENT_FLAG,
 } from '../swarm/table/change.ts'
 import type { Store } from '../swarm/table/store.ts'
+import { callAfter, replaceMethod } from './env/patch.ts'
 import type { InjectedBug } from './host.ts'
 
-/** Injects the `skip-fsync` bug: the log store acknowledges writes without syncing them. */
-export const diskWithInjectedBug = (canary: InjectedBug | null, disk: LogDisk): LogDisk => {
-  if (canary !== 'skip-fsync') return disk
-  return {
-    ...disk,
-    openStore: async () => {
-      const store = await disk.openStore()
-      return {
-        get: (key) => store.get(key),
-        range: (from, to) => store.range(from, to),
-        reclaimDeletedSpace: (from, to) => store.reclaimDeletedSpace(from, to),
-        close: () => store.close(),
-        write: (puts, deletes) => store.write(puts, deletes, false),
-      }
-    },
-  }
-}
-
-/**
- * Wraps the Raft log to inject one of two bugs. With `keeps-incarnation`, a restart does not increase the
- * process's incarnation number. With `forgets-votes`, the vote is not persisted.
- */
-export const logWithInjectedBug = (canary: InjectedBug | null, log: LogStore): LogStore => {
-  if (canary !== 'keeps-incarnation' && canary !== 'forgets-votes') return log
-  return new Proxy(log, {
-    get: (target, name) => {
-      if (canary === 'keeps-incarnation' && name === 'incrementStartCount') return () => Promise.resolve(7)
-      if (canary === 'forgets-votes' && name === 'append')
-        return ({ hardState, ...batch }: LogWriteBatch) =>
-          target.append({ ...batch, hardState: hardState && { ...hardState, vote: 0 } })
-      const value = target[name as keyof LogStore]
-      return typeof value === 'function' ? value.bind(target) : value
-    },
-  })
-}
-
-/**
- * Injects the `admits-copies` bug: a member that runs from a stale or duplicated disk is admitted instead of
- * rejected.
- */
-export const applyAdmitsCopiesBug = (
-  canary: InjectedBug | null,
-  rejection: Rejection | null,
-): Rejection | null => (canary === 'admits-copies' ? null : rejection)
-
-/** The `apply-out-of-order` bug swaps one committed log entry in this many with its successor. */
-const ENTRIES_PER_INJECTED_SWAP = 12
-const ENTRIES_PER_INJECTED_SKIP = 50
-
-export const stateMachineWithInjectedBug = (
-  canary: InjectedBug | null,
-  store: Store,
-  machine: StateMachine,
-): StateMachine => {
-  if (canary === 'skips-entries') return withSkippedEntries(machine)
-  if (canary !== 'snapshot-not-isolated') return machine
-  return {
-    apply: (index, term, data) => machine.apply(index, term, data),
-    onEntriesApplied: (index) => machine.onEntriesApplied(index),
-    restore: (chunks) => machine.restore(chunks),
-    snapshot: () => {
-      const snapshot = machine.snapshot()
-      store.cow.isSnapshotActive = false
-      return snapshot
-    },
-  }
-}
-
-/**
- * Wraps a state machine to inject the `apply-out-of-order` bug, if that is selected. The invariant checkers
- * are inside the wrapper, so they see the wrong order too.
- */
-export const withApplyOrderBugIfSelected = (
-  canary: InjectedBug | null,
-  machine: StateMachine,
-): StateMachine => (canary === 'apply-out-of-order' ? withSwappedEntries(machine) : machine)
-
-/**
- * Wraps a state machine to skip the same log entries on all members, so that their tables are equal but
- * wrong.
- */
-const withSkippedEntries = (machine: StateMachine): StateMachine => ({
-  apply: (index, term, data) => {
-    if (index % ENTRIES_PER_INJECTED_SKIP !== 0) machine.apply(index, term, data)
-  },
-  onEntriesApplied: (index) => machine.onEntriesApplied(index),
-  snapshot: () => machine.snapshot(),
-  restore: (chunks) => machine.restore(chunks),
-})
-
-/**
- * Wraps a state machine to sometimes apply a committed entry after its successor, if both are committed
- * together.
- */
-const withSwappedEntries = (machine: StateMachine): StateMachine => {
-  let held: { index: number; term: number; data: Uint8Array } | null = null
-  const release = (): void => {
-    if (held !== null) machine.apply(held.index, held.term, held.data)
-    held = null
-  }
-  return {
-    apply: (index, term, data) => {
-      if (held === null && index % ENTRIES_PER_INJECTED_SWAP === 0) {
-        held = { index, term, data: Uint8Array.from(data) }
-        return
-      }
-      machine.apply(index, term, data)
-      release()
-    },
-    onEntriesApplied: (index) => {
-      release()
-      machine.onEntriesApplied(index)
-    },
-    snapshot: () => machine.snapshot(),
-    restore: (chunks) => machine.restore(chunks),
-  }
-}
-
-/** The `sends-old-changes` bug replaces one in this many forwarded batches with the previous batch. */
-const BATCHES_PER_INJECTED_REPEAT = 20
-
-/**
- * Injects the `sends-old-changes` bug: a member sometimes forwards its previous batch's changes under the
- * current batch number.
- */
-export const createResendOldBatchInjector = (
-  canary: InjectedBug | null,
-): ((section: Uint8Array) => Uint8Array) => {
-  if (canary !== 'sends-old-changes') return (section) => section
-  let before: Uint8Array | null = null
-  let count = 0
-  return (section) => {
-    const old = before
-    before = Uint8Array.from(section)
-    if (old === null || ++count % BATCHES_PER_INJECTED_REPEAT !== 0) return section
-    old.set(section.subarray(0, BATCH_ID_BYTES))
-    return old
-  }
-}
-
+const ENTRIES_PER_SWAP = 12
+const ENTRIES_PER_SKIP = 50
+const BATCHES_PER_REPEAT = 20
+const HELLOS_PER_FALSE_REJECTION = 4
 /** Size of the header fields that identify a batch: member ID, incarnation and batch number. */
 const BATCH_ID_BYTES = 16
 
-/** Probability that the `rejects-members` bug fails one admission check of a member. */
-const FALSE_REJECTION_PROBABILITY = 0.001
+/** Plants the bugs that act during bootstrap. */
+export function plantBugInHost(
+  bug: InjectedBug | null,
+  host: ReplicaHost,
+  { cluster }: ReplicaOptions,
+): ReplicaHost {
+  if (bug === 'skip-fsync')
+    replaceMethod(host.disk, 'openStore', (open) => async () => {
+      const store = await open()
+      replaceMethod(store, 'write', (write) => (puts, deletes) => write(puts, deletes, false))
+      return store
+    })
+  if (bug === 'repeats-ids' && cluster?.joinAddresses)
+    return { ...host, randomBytes: (count) => (count === 4 ? Buffer.alloc(4, 7) : host.randomBytes(count)) }
+  return host
+}
 
-/** Injects the `rejects-members` bug: a current member is randomly told that it was removed. */
-export const injectFalseRemovalRejection = (canary: InjectedBug | null, random: Random): Rejection | null =>
-  canary === 'rejects-members' && random.chance(FALSE_REJECTION_PROBABILITY)
-    ? { code: 'removed member', message: 'false removal notice from an injected bug' }
-    : null
+export function plantBugInLog(bug: InjectedBug | null, log: LogStore): void {
+  if (bug === 'keeps-incarnation') log.incrementStartCount = async () => 7
+  if (bug === 'forgets-votes')
+    replaceMethod(
+      log,
+      'append',
+      (append) => (batch) =>
+        append({ ...batch, hardState: batch.hardState && { ...batch.hardState, vote: 0 } }),
+    )
+}
+
+export const plantBugInComponents = (bug: InjectedBug | null, components: ReplicaComponents): void =>
+  void (bug && COMPONENT_BUGS[bug]?.(components))
+
+const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents) => unknown>> = {
+  'acks-before-commit': ({ changeFeed }) =>
+    Object.assign(Reflect.get(changeFeed, 'options'), { acknowledgesBeforeCommit: true }),
+  'lease-not-checked': (components) => grantEndlessLease(components, true),
+  'follower-needs-no-lease': (components) => grantEndlessLease(components, false),
+  'votes-after-restart': ({ member, clock }) => {
+    Reflect.set(member.candidacy, 'noVotingUntilMs', -Infinity)
+    member.candidacy.electionTimer.skipInitialTimeout(clock.now())
+  },
+  'sends-no-snapshots': ({ snapshotTransfers }) => (snapshotTransfers!.queueSnapshotTransfer = () => {}),
+  'admits-copies': ({ incarnations }) =>
+    replaceMethod(incarnations, 'checkConnectingMember', (check) => (...hello) => {
+      check(...hello)
+      return null
+    }),
+  'records-copy-address': ({ incarnations }) => (incarnations.incarnationState = () => 'current'),
+  'resends-expired-changes': ({ member }) => (member.forwarder.timeOutChanges = () => {}),
+  'snapshot-not-isolated': ({ swarmMachine, swarmTable }) =>
+    callAfter(swarmMachine, 'snapshot', () => (swarmTable.cow.isSnapshotActive = false)),
+  // All members skip the same entries, so that their tables are equal but wrong.
+  'skips-entries': ({ swarmMachine }) =>
+    replaceMethod(swarmMachine, 'apply', (apply) => (index, term, data) => {
+      if (index % ENTRIES_PER_SKIP !== 0) apply(index, term, data)
+    }),
+  'apply-out-of-order': ({ membersMachine }) => {
+    let applyHeld = (): void => {}
+    const release = (): void => {
+      applyHeld()
+      applyHeld = () => {}
+    }
+    replaceMethod(membersMachine, 'apply', (apply) => (index, term, data) => {
+      const copy = Uint8Array.from(data)
+      if (index % ENTRIES_PER_SWAP !== 0) apply(index, term, data)
+      release()
+      if (index % ENTRIES_PER_SWAP === 0) applyHeld = () => apply(index, term, copy)
+    })
+    replaceMethod(membersMachine, 'onEntriesApplied', (onApplied) => (index) => {
+      release()
+      onApplied(index)
+    })
+  },
+  'sends-old-changes': ({ network }) => {
+    let previous: Uint8Array | null = null
+    let count = 0
+    replaceMethod(network!.transport, 'sendBatch', (send) => (to, incarnation, number, batch) => {
+      const sent = previous !== null && ++count % BATCHES_PER_REPEAT === 0 ? previous : batch
+      sent.set(batch.subarray(0, BATCH_ID_BYTES))
+      previous = Uint8Array.from(batch)
+      return send(to, incarnation, number, sent)
+    })
+  },
+  'rejects-members': ({ incarnations }) => {
+    let count = 0
+    replaceMethod(
+      incarnations,
+      'checkConnectingMember',
+      (check) =>
+        (...hello) =>
+          ++count % HELLOS_PER_FALSE_REJECTION === 0
+            ? { code: 'removed member', message: '' }
+            : check(...hello),
+    )
+  },
+}
+
+/** Gives the member an endless lease while it is the leader, or while it is not. */
+function grantEndlessLease({ member }: ReplicaComponents, asLeader: boolean): void {
+  Object.defineProperty(member, 'leaseUntilMs', {
+    get: () => (member.replica.isLeader === asLeader ? Infinity : member.leaseTracker.leaseUntilMs),
+  })
+  member.canServeReads = (nowMs) => nowMs < member.leaseUntilMs
+}
 
 export const announcerWithInjectedBug = (
   canary: InjectedBug | null,

@@ -2,34 +2,35 @@
 // clients. It provides the operations; runner/faults.ts injects the failures and workload.ts generates the
 // requests.
 
+import type { Core } from '@skep/raft'
 import { MemberClock, VirtualClock } from '@skep/testing/sim/clock.ts'
 import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/sim/disk.ts'
 import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import { leaseDurationMs } from '../replica/leadership/lease.ts'
+import { LogWriteFailed } from '../replica/log/log.ts'
 import { TICKS_PER_KEEPALIVE } from '../replica/member-options.ts'
 import { BootstrapError } from '../replica/membership/bootstrap/flow.ts'
 import type { MembershipRequest } from '../replica/membership/requests.ts'
 import { BULK_CHANNEL } from '../replica/transport/frames/types.ts'
-import type { BootstrapRecord } from '../swarm/entries/entry.ts'
-import { allocateTableBuffers } from '../swarm/table/layout.ts'
-import { Store } from '../swarm/table/store.ts'
-import { allocateFrontEndRings } from '../threads/producer.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
+import { DEFAULT_SETTINGS, type Settings } from '../swarm/table/settings.ts'
+import type { Store } from '../swarm/table/store.ts'
+import { allocateFrontEndRings, type FrontEndRingBuffers } from '../threads/producer.ts'
 import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
-import { randomBootstrapRecord, SIMULATED_TABLE_LIMITS } from './bootstrap.ts'
-import { diskWithInjectedBug } from './canaries.ts'
+import { SimulatedBrowserPeers } from './browsers.ts'
 import { InvariantCheckers } from './checkers.ts'
 import { Connections } from './connections.ts'
 import { simulatedLogDisk } from './env/disk.ts'
 import { DISK_FAULT_NAMES, Trace } from './env/trace.ts'
 import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
-import { addressOfNode, type Frame, KEEPALIVE_INTERVAL_MS, type SimulatedMemberProcess } from './host.ts'
-import type { ClusterOptions, SimulatedNode } from './node.ts'
+import { addressOfNode, type Frame, KEEPALIVE_INTERVAL_MS } from './host.ts'
+import { type ClusterOptions, replicaOptionsOf, type SimulatedNode } from './node.ts'
 import { SimulatedPasskey } from './passkeys.ts'
+import { SimulatedProcess } from './process.ts'
 import { SimulatedBackupRestores } from './restores.ts'
-import { maxClusterVersionAt, randomUpgradeTimeMs } from './upgrade.ts'
 import {
   Client,
   type ClientEnvironment,
@@ -46,6 +47,10 @@ const CLIENT_NETWORK_ID_OFFSET = 1000
 const CLIENT_NETWORK_CONDITIONS = { delayMs: 1, jitterMs: 4, loss: 0.01, repeat: 0.01, reorder: 0.2 }
 /** Delay before a process that has exited or stopped is restarted. */
 const RESTART_DELAY_MS = 1000
+/** Simulation time by which all replicas have begun a rolling upgrade. */
+const UPGRADE_START_DEADLINE_MS = 7000
+/** The shortest allowed announce interval, used in simulations in which silent peers expire. */
+const SHORT_INTERVALS = { intervalSeconds: 10, intervalMaxSeconds: 10 }
 
 export class Cluster {
   readonly clock = new VirtualClock()
@@ -61,12 +66,13 @@ export class Cluster {
   readonly nodes: SimulatedNode[] = []
   readonly backupRestores = new SimulatedBackupRestores()
   readonly sharedPasskey = new SimulatedPasskey()
-  /** True if asynchronous work is pending, which must run before time advances. */
-  hasPendingAsyncWork = false
   /** If true, nodes that are due for a version upgrade wait before they restart. */
   postponeUpgrades = false
   private readonly options: ClusterOptions
-  private readonly bootstrapRecord: BootstrapRecord
+  private readonly settings: Settings
+  /** The shared Raft core, wrapped to record this run's groups in `raftGroupHandles`. */
+  private readonly raftCore: Core
+  private readonly raftGroupHandles: number[] = []
   private readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
   private readonly clientNetwork: Network<() => void>
   private readonly memberSeedGenerator: Random
@@ -79,11 +85,23 @@ export class Cluster {
     const numbers = Array.from({ length: options.memberCount }, (_, i) => i + 1)
     this.initialMembers = numbers.map((n) => ({ name: replicaNameOfNode(n), address: addressOfNode(n) }))
     this.infoHashes = Array.from({ length: options.swarmCount }, () => random.bytes(20))
-    this.bootstrapRecord = randomBootstrapRecord(random, options.silentPeersExpire)
+    this.settings = {
+      ...DEFAULT_SETTINGS,
+      allowPrivate: 'on',
+      passkeys: 'optional',
+      ...(options.silentPeersExpire ? SHORT_INTERVALS : {}),
+    }
+    this.raftCore = {
+      ...options.raftCore,
+      create: (group) => {
+        this.raftGroupHandles.push(options.raftCore.create(group))
+        return this.raftGroupHandles.at(-1)!
+      },
+    }
     this.checkers = new InvariantCheckers({
       infoHashWords: this.infoHashes.map((hash) => [...new Int32Array(hash.buffer)]),
       silentPeersExpire: options.silentPeersExpire,
-      minPeerLifetimeMs: 2 * this.bootstrapRecord.settings.intervalMaxSeconds * 1000,
+      minPeerLifetimeMs: 2 * this.settings.intervalMaxSeconds * 1000,
       // A follower may be stale for one lease duration, as measured by the slowest simulated clock.
       maxFollowerStalenessMs:
         leaseDurationMs(
@@ -114,9 +132,6 @@ export class Cluster {
       trace: this.trace,
       nodeByNumber: (number) => this.node(number),
       deliver: (from, to, frame, member) => this.deliverMemberMessage(from, to, frame, member),
-      signalPendingAsyncWork: () => {
-        this.hasPendingAsyncWork = true
-      },
     })
   }
 
@@ -142,11 +157,10 @@ export class Cluster {
       startCount: 0,
       // A node with a copied disk runs the newest version, because that version may have written the disk.
       upgradeAtMs:
-        copy === null
-          ? randomUpgradeTimeMs(this.random, this.options.performsRollingUpgrade, joinsExistingCluster)
+        copy === null && this.options.performsRollingUpgrade && !joinsExistingCluster
+          ? this.random.between(0, UPGRADE_START_DEADLINE_MS)
           : 0,
       isPermanentlyGone: false,
-      isStoppingGracefully: false,
       runsFromCopiedDisk: false,
       copiedFromNodeNumber: 0,
       callbacksDeferredByPause: [],
@@ -188,14 +202,7 @@ export class Cluster {
       now: () => this.clock.now(),
       cancel: () => {},
       after: (ms: number, run: () => void) =>
-        this.clock.after(ms, () => {
-          const { clock, callbacksDeferredByPause } = node()
-          if (clock.isPaused) callbacksDeferredByPause.push(run)
-          else {
-            this.hasPendingAsyncWork = true
-            run()
-          }
-        }),
+        this.clock.after(ms, () => this.runNowOrAfterResume(node(), run)),
     }
   }
 
@@ -226,20 +233,17 @@ export class Cluster {
   /** Runs one event and the asynchronous work that it triggers. Returns false if no events remain. */
   async runNextEvent(): Promise<boolean> {
     const more = this.clock.runNextEvent()
-    if (this.hasPendingAsyncWork) {
-      this.hasPendingAsyncWork = false
-      await new Promise((resolve) => setImmediate(resolve))
-    }
+    // A tick that is scheduled from a promise callback runs after all other promise callbacks.
+    await new Promise((resolve) => process.nextTick(resolve))
     return more
   }
 
-  private deliverMemberMessage(from: number, to: number, frame: Frame, member: SimulatedMemberProcess): void {
+  private deliverMemberMessage(from: number, to: number, frame: Frame, member: SimulatedProcess): void {
     const node = this.node(to)
     this.runNowOrAfterResume(node, () => {
       if (node.member !== member) return
       this.trace.recordEvent(to, 'receive', from, ...frame.traceFields)
-      member.receive(from, frame)
-      this.hasPendingAsyncWork = true
+      member.transport?.receive(from, frame)
     })
   }
 
@@ -330,67 +334,50 @@ export class Cluster {
     const { trace, options } = this
     const startCount = ++node.startCount
     trace.recordEvent(nodeNumber, 'start', startCount)
-    const store = new Store(allocateTableBuffers(SIMULATED_TABLE_LIMITS, true))
-    const sharedServingState = new SharedReplicaState(allocateSharedStateBuffer())
-    sharedServingState.setAnnounceIntervalSeconds(this.bootstrapRecord.settings.intervalSeconds)
-    const ringBuffers = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES)
+    const servingStateBuffer = allocateSharedStateBuffer()
+    const sharedServingState = new SharedReplicaState(servingStateBuffer)
+    sharedServingState.setAnnounceIntervalSeconds(this.settings.intervalSeconds)
+    const udpRings = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES)
+    const browserRings = allocateFrontEndRings(256, 64)
     const { clock } = node
     const mine = (): boolean => node.startCount === startCount && node.member !== null
-    const frontEnd = new FrontEnd({
-      clock,
-      store,
-      sharedServingState,
-      ringBuffers,
-      injectedBug: options.injectedBug,
-      floodThreshold: options.floodThreshold,
-      seed: this.memberSeedGenerator.nextUint32() | 0,
-      onResponseSent: (to, bytes) => this.onResponseSentToClient(node, to, bytes),
-      onChangesSubmitted: (...of) => this.checkers.recordSubmittedChanges(nodeNumber, ...of),
-      wakeReplicaLoop: () => node.member?.wakeEventLoop(),
-    })
-    const disk = simulatedLogDisk(node.disk, `m${nodeNumber}`)
-    node.frontEnd = frontEnd
-    this.hasPendingAsyncWork = true
-    node.member = options.startMemberProcess({
+    node.member = new SimulatedProcess({
       nodeNumber,
       startCount,
-      name: node.name,
-      address: addressOfNode(this.connections.originalOwnerOfNodeAddress(nodeNumber)),
-      initialMembers: node.joinsExistingCluster ? [] : this.initialMembers,
-      joinAddresses: node.joinsExistingCluster ? this.memberAddressesExcept(nodeNumber) : null,
-      maxVoters: options.maxVoters,
-      maxClusterVersion: maxClusterVersionAt(node.upgradeAtMs, this.clock.now()),
-      createBootstrapRecord: (clusterId, clusterVersion) => ({
-        ...this.bootstrapRecord,
-        clusterId,
-        clusterVersion,
-      }),
-      onRaftIdAssigned: (id) =>
-        mine() && !node.runsFromCopiedDisk && this.checkers.onRaftIdAssigned(nodeNumber, id),
-      raftCore: options.raftCore,
+      options: {
+        ...replicaOptionsOf(node, options, {
+          address: addressOfNode(this.connections.originalOwnerOfNodeAddress(nodeNumber)),
+          initialMembers: node.joinsExistingCluster ? [] : this.initialMembers,
+          joinAddresses: node.joinsExistingCluster ? this.memberAddressesExcept(nodeNumber) : null,
+        }),
+        bootstrapSettings: this.settings,
+        servingStateBuffer,
+        frontEndRingBuffers: [udpRings, browserRings],
+      },
+      maxClusterVersion: this.clock.now() >= node.upgradeAtMs ? MAX_CLUSTER_VERSION : MAX_CLUSTER_VERSION - 1,
+      raftCore: this.raftCore,
       clock,
-      disk: diskWithInjectedBug(options.injectedBug, disk),
-      store,
-      sharedServingState,
-      frontEndRingBuffers: frontEnd.udpAndBrowserRingBuffers,
-      snapshotLogBytes: options.snapshotLogBytes,
-      preferHighest: options.preferHighest,
+      disk: simulatedLogDisk(node.disk, `m${nodeNumber}`),
+      random: this.memberSeedGenerator.fork(),
+      frontEndServingState: sharedServingState,
       backupRestores: this.backupRestores,
       sharedPasskey: this.sharedPasskey,
-      random: this.memberSeedGenerator.fork(),
+      injectedBug: options.injectedBug,
+      onRaftIdAssigned: (id) =>
+        mine() && !node.runsFromCopiedDisk && this.checkers.onRaftIdAssigned(nodeNumber, id),
+      onTableOpened: (store) => {
+        this.startFrontEnds(node, store, sharedServingState, udpRings, browserRings)
+        return node.runsFromCopiedDisk
+          ? this.checkers.observerForCopiedDisk(nodeNumber)
+          : this.checkers.createObserver(nodeNumber, startCount, store)
+      },
       breakConnection: (from, channel) => mine() && this.connections.network.break(from, nodeNumber, channel),
       isConnectionDown: (to, channel) => this.connections.isConnectionKnownDown(nodeNumber, to, channel),
-      invariantObserver: node.runsFromCopiedDisk
-        ? this.checkers.observerForCopiedDisk(nodeNumber)
-        : this.checkers.createObserver(nodeNumber, startCount, store),
-      injectedBug: options.injectedBug,
+      memberIdAt: (to) => this.connections.nodeListeningAtAddressOf(to).member?.memberId ?? 0,
       recordTraceEvent: (kind, ...numbers) => trace.recordEvent(nodeNumber, kind, ...numbers),
       send: (to, frame) => mine() && this.connections.send(nodeNumber, to, frame),
-      wakeFrontEnd: () => frontEnd.wake(),
-      signalPendingAsyncWork: () => {
-        this.hasPendingAsyncWork = true
-      },
-      onProcessFailed: (error, bug) => mine() && this.onMemberExited(node, error, bug),
+      wakeFrontEnd: () => mine() && node.frontEnd!.wake(),
+      onProcessFailed: (error) => mine() && this.onMemberExited(node, error),
       onGracefulStopDone: () => {
         if (!mine()) return
         trace.recordEvent(nodeNumber, 'stopped')
@@ -400,7 +387,25 @@ export class Cluster {
     })
   }
 
-  private onMemberExited(node: SimulatedNode, error: unknown, bug: boolean): void {
+  private startFrontEnds(
+    node: SimulatedNode,
+    store: Store,
+    sharedServingState: SharedReplicaState,
+    udpRings: FrontEndRingBuffers,
+    browserRings: FrontEndRingBuffers,
+  ): void {
+    const seed = this.memberSeedGenerator.nextUint32() | 0
+    const shared = { ...this.options, clock: node.clock, store, sharedServingState, seed }
+    new SimulatedBrowserPeers({ ...shared, ringBuffers: browserRings }, ~seed)
+    node.frontEnd = new FrontEnd({
+      ...shared,
+      ringBuffers: udpRings,
+      onResponseSent: (to, bytes) => this.onResponseSentToClient(node, to, bytes),
+      onChangesSubmitted: (...of) => this.checkers.recordSubmittedChanges(node.nodeNumber, ...of),
+    })
+  }
+
+  private onMemberExited(node: SimulatedNode, error: unknown): void {
     const gone =
       error instanceof BootstrapError ? /^member (\d+) .* was removed by/.exec(error.message) : null
     if (gone !== null && this.checkers.wasRemoved(Number(gone[1]))) {
@@ -418,7 +423,9 @@ export class Cluster {
       node.isPermanentlyGone = true
       return
     }
-    if (bug) {
+    const isDiskError =
+      error instanceof LogWriteFailed || /^E[A-Z]+$/.test(String((error as { code?: unknown }).code))
+    if (!isDiskError) {
       const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
       this.checkers.recordViolation(`m${node.nodeNumber} exited: ${text}`)
       return
@@ -433,9 +440,7 @@ export class Cluster {
     const { member } = this.node(number)
     if (member === null) return
     this.trace.recordEvent(number, 'stopping')
-    this.node(number).isStoppingGracefully = true
     member.stopGracefully()
-    this.hasPendingAsyncWork = true
   }
 
   /** Crashes a node's process, or its whole machine with `power`. */
@@ -448,18 +453,16 @@ export class Cluster {
 
   /** Tears down a node's process and simulates the crash on its disk. */
   tearDownProcess(node: SimulatedNode, how: Crash): void {
-    node.member?.killProcess()
+    node.member?.kill()
     node.member = null
-    node.isStoppingGracefully = false
     node.frontEnd = null
     node.callbacksDeferredByPause = []
     for (const other of this.nodes) {
-      other.member?.onConnectionBroken(node.nodeNumber, BULK_CHANNEL)
-      if (how === 'process') other.member?.onOtherProcessExit(node.nodeNumber)
+      other.member?.transport?.onConnectionBroken(node.nodeNumber, BULK_CHANNEL)
+      if (how === 'process') other.member?.transport?.onProcessExit(node.nodeNumber)
     }
     this.connections.releaseTakenOverAddresses(node.nodeNumber)
     node.disk = node.disk.crash(how)
-    this.hasPendingAsyncWork = true
     node.clock.clear()
     // After a reboot, the monotonic clock has a new origin.
     if (how === 'power') node.clock = this.createDriftingNodeClock()
@@ -479,7 +482,6 @@ export class Cluster {
     const leader = this.leaderNodeNumber()
     if (leader === 0) return
     this.node(leader).member!.requestMembershipChange(request)
-    this.hasPendingAsyncWork = true
   }
 
   pauseNode(number: number): void {
@@ -494,7 +496,6 @@ export class Cluster {
     if (!node.clock.isPaused) return
     this.trace.recordEvent(number, 'resume')
     node.clock.resume()
-    this.hasPendingAsyncWork = true
     for (const run of node.callbacksDeferredByPause.splice(0)) run()
   }
 
@@ -550,9 +551,9 @@ export class Cluster {
     }
   }
 
-  /** Stops all members, to free their Raft groups in the Raft core that all simulation runs share. */
-  stopAllMembers(): void {
-    for (const node of this.nodes) node.member?.killProcess()
+  /** Frees this run's Raft groups in the Raft core that all simulation runs share. */
+  destroyRaftGroups(): void {
+    for (const handle of this.raftGroupHandles) this.raftCore.destroy(handle)
   }
 }
 

@@ -6,7 +6,8 @@ import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { CHANNELS } from '../replica/transport/frames/types.ts'
 import type { Trace } from './env/trace.ts'
-import type { Frame, SimulatedMemberProcess } from './host.ts'
+import type { Frame } from './host.ts'
+import type { SimulatedProcess } from './process.ts'
 
 /** Interval between reconnection attempts. */
 const REDIAL_INTERVAL_MS = 150
@@ -15,7 +16,7 @@ const REDIAL_INTERVAL_MS = 150
 export type NodeConnectionState = {
   readonly startCount: number
   readonly isPermanentlyGone: boolean
-  readonly member: SimulatedMemberProcess | null
+  readonly member: SimulatedProcess | null
 }
 
 export type ConnectionsOptions = {
@@ -24,16 +25,14 @@ export type ConnectionsOptions = {
   readonly trace: Trace
   readonly nodeByNumber: (number: number) => NodeConnectionState
   /** Delivers a message to `member`. */
-  readonly deliver: (from: number, to: number, frame: Frame, member: SimulatedMemberProcess) => void
-  /** Tells the simulator to run pending promise callbacks before virtual time advances. */
-  readonly signalPendingAsyncWork: () => void
+  readonly deliver: (from: number, to: number, frame: Frame, member: SimulatedProcess) => void
 }
 
 export class Connections {
   readonly network: Network<Frame>
   private readonly options: ConnectionsOptions
   /** For each message on an ordered connection, the process that was listening when it was sent. */
-  private readonly intendedProcessByFrame = new WeakMap<Frame, SimulatedMemberProcess | null>()
+  private readonly intendedProcessByFrame = new WeakMap<Frame, SimulatedProcess | null>()
   /** Maps a node's number to the node that runs a copy of its disk and has taken over its address. */
   private readonly addressTakerByOriginalNode = new Map<number, number>()
   private readonly nodesThatHaveSentFrames = new Set<number>()
@@ -105,7 +104,7 @@ export class Connections {
       if (from !== to) for (const channel of CHANNELS) this.network.break(from, to, channel)
   }
 
-  private nodeListeningAtAddressOf(number: number): NodeConnectionState {
+  nodeListeningAtAddressOf(number: number): NodeConnectionState {
     return this.options.nodeByNumber(this.addressTakerByOriginalNode.get(number) ?? number)
   }
 
@@ -122,15 +121,14 @@ export class Connections {
 
   /** Notifies both ends of a broken connection and starts redialing. */
   private onConnectionBroken(from: number, to: number, channel: number): void {
-    const { clock, trace, nodeByNumber, signalPendingAsyncWork } = this.options
+    const { clock, trace, nodeByNumber } = this.options
     const key = this.connectionKey(from, to, channel)
     if (this.brokenConnectionKeys.has(key)) return
     this.brokenConnectionKeys.add(key)
     trace.recordEvent(from, 'broken', to, channel)
     const { member } = nodeByNumber(from)
-    member?.onConnectionBroken(to, channel)
-    this.nodeListeningAtAddressOf(to).member?.onConnectionBroken(from, channel)
-    signalPendingAsyncWork()
+    member?.transport?.onConnectionBroken(to, channel)
+    this.nodeListeningAtAddressOf(to).member?.transport?.onConnectionBroken(from, channel)
     const dial = (): void => {
       if (member === null || nodeByNumber(from).member !== member || nodeByNumber(to).isPermanentlyGone)
         return
@@ -142,8 +140,7 @@ export class Connections {
       else {
         this.brokenConnectionKeys.delete(key)
         trace.recordEvent(from, 'connected', to, channel)
-        member.onReconnected(to, channel)
-        signalPendingAsyncWork()
+        member.transport!.onReconnected(to, channel)
       }
     }
     clock.after(REDIAL_INTERVAL_MS, dial)

@@ -18,7 +18,6 @@ import { OutcomeRing } from '../threads/outcome.ts'
 import type { FrontEndRingBuffers } from '../threads/producer.ts'
 import { ChangeRing, WordRing } from '../threads/ring.ts'
 import type { SharedReplicaState } from '../threads/state.ts'
-import { SimulatedBrowserPeers } from './browsers.ts'
 import { announcerWithInjectedBug } from './canaries.ts'
 import { type InjectedBug, REQUEST_TIMEOUT_MS } from './host.ts'
 
@@ -110,8 +109,6 @@ export type FrontEndDependencies = {
     first: number,
     end: number,
   ) => void
-  /** Called after the front end has submitted changes, to wake the replica's main loop. */
-  readonly wakeReplicaLoop: () => void
 }
 
 export class FrontEnd {
@@ -121,18 +118,12 @@ export class FrontEnd {
   private readonly changeRing: ChangeRing
   private readonly udpWorkerLoop: WorkerLoop
   private readonly pendingCommitTable: PendingCommits
-  /** The ring buffers of UDP clients and of browsers. */
-  readonly udpAndBrowserRingBuffers: readonly FrontEndRingBuffers[]
   private wakeupTimer: Timer | null = null
   private nextWakeAtMs = Number.POSITIVE_INFINITY
 
   constructor(parts: FrontEndDependencies) {
     const { store, sharedServingState: servingState, ringBuffers, clock, seed } = parts
     this.dependencies = parts
-    this.udpAndBrowserRingBuffers = [
-      ringBuffers,
-      new SimulatedBrowserPeers(parts, ~seed, parts.wakeReplicaLoop).ringBuffers,
-    ]
     this.sockets = [
       new InMemoryUdpSocket(4, parts.onResponseSent),
       new InMemoryUdpSocket(6, parts.onResponseSent),
@@ -213,7 +204,6 @@ export class FrontEnd {
           first,
           changeRing.tail,
         )
-        dependencies.wakeReplicaLoop()
       }
       if (!busy) break
     }

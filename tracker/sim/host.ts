@@ -1,14 +1,12 @@
-// The interface between the simulator and one incarnation of a member: the environment that the member gets,
-// and what it must expose.
+// The environment of one run of a simulated replica's process, and the bugs that can be planted in it.
 
 import type { Core } from '@skep/raft'
 import type { MemberClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
+import type { ProposalOutcome } from '../replica/batches/proposals.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
-import type { MembershipRequest } from '../replica/membership/requests.ts'
-import type { BootstrapRecord } from '../swarm/entries/entry.ts'
+import type { ReplicaOptions } from '../replica-thread/messages.ts'
 import type { Store } from '../swarm/table/store.ts'
-import type { FrontEndRingBuffers } from '../threads/producer.ts'
 import type { SharedReplicaState } from '../threads/state.ts'
 import type { EventKind } from './env/trace.ts'
 import type { SimulatedPasskey } from './passkeys.ts'
@@ -76,100 +74,46 @@ export type NodeEnvironment = {
   readonly nodeNumber: number
   /** Number of starts of this node, including this one. */
   readonly startCount: number
-  readonly name: string
-  readonly address: string
-  /** The initial members. Empty for a joining replica, which uses `joinAddresses`. */
-  readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
-  readonly joinAddresses: readonly string[] | null
-  readonly maxVoters: number
+  readonly options: ReplicaOptions
   /** The highest cluster version that this process supports. */
   readonly maxClusterVersion: number
-  readonly createBootstrapRecord: (clusterId: string, clusterVersion: number) => BootstrapRecord
   readonly raftCore: Core
   readonly clock: MemberClock
   readonly random: Random
   readonly disk: LogDisk
-  readonly store: Store
-  readonly sharedServingState: SharedReplicaState
-  readonly frontEndRingBuffers: readonly FrontEndRingBuffers[]
-  readonly snapshotLogBytes: number
-  /** If true, leadership moves to the up-to-date member with the highest `--id`. */
-  readonly preferHighest: boolean
-  readonly invariantObserver: MemberObserver
+  /** The front ends' view of the serving state, through which they wake the replica. */
+  readonly frontEndServingState: SharedReplicaState
   /** The simulated backup restores, which all nodes share and the current leader performs. */
   readonly backupRestores: SimulatedBackupRestores
   readonly sharedPasskey: SimulatedPasskey
   readonly injectedBug: InjectedBug | null
   /** Reports the member's Raft ID. */
   onRaftIdAssigned(id: number): void
+  /** Starts the front ends, and returns the observer of this process. */
+  onTableOpened(store: Store): MemberObserver
   recordTraceEvent(kind: EventKind, ...numbers: number[]): void
   /** Sends a message to node `to`. */
   send(to: number, frame: Frame): void
   /** Returns true if the connection to `to` is down and the sender knows it. */
   isConnectionDown(to: number, channel: number): boolean
+  /** Returns the ID of the member that listens at the address of node `to`, or 0. */
+  memberIdAt(to: number): number
   /** Breaks the connection that `from` has dialed to this member. */
   breakConnection(from: number, channel: number): void
   wakeFrontEnd(): void
-  /** Signals that asynchronous work is pending, which must run before time advances. */
-  signalPendingAsyncWork(): void
-  /**
-   * Reports that the process has exited on its own. `bug` is false for a disk failure, after which it is
-   * restarted.
-   */
-  onProcessFailed(error: unknown, bug: boolean): void
+  /** Reports that the process has exited on its own. */
+  onProcessFailed(error: unknown): void
   /** Reports that a requested stop has finished. */
   onGracefulStopDone(): void
 }
 
-/** One run of a simulated member's process, from its start until it stops or crashes. */
-export interface SimulatedMemberProcess {
-  receive(from: number, frame: Frame): void
-  /** The connection to or from `member` broke, and messages on it may have been lost. */
-  onConnectionBroken(member: number, channel: number): void
-  /** Called when a broken connection to node `member` has been reestablished. */
-  onReconnected(member: number, channel: number): void
-  /** The process on node `member` has ended, and its connections are closed. */
-  onOtherProcessExit(member: number): void
-  /** Submits a membership or leadership request. */
-  requestMembershipChange(request: MembershipRequest): void
-  /** Wakes the member's main loop, because a front end has queued changes or peer refreshes. */
-  wakeEventLoop(): void
-  /** Requests a graceful stop. The member calls `onGracefulStopDone` when it is done. */
-  stopGracefully(): void
-  /** Kills the process. None of its callbacks may act afterwards. */
-  killProcess(): void
-  /** True if the member has finished starting and accepts connections from other members. */
-  readonly acceptsMemberConnections: boolean
-  /** Node numbers of all cluster members in this member's applied Raft configuration, including itself. */
-  readonly memberNodeNumbers: readonly number[]
-  /** Node numbers of the voters, with one list per half of a joint configuration. */
-  readonly voterNodesPerJointConfigHalf: readonly (readonly number[])[]
-  /** True while the member is in a joint Raft configuration, in the middle of a membership change. */
-  readonly isInJointConfiguration: boolean
-  /** True if the member has applied its whole Raft log, so that no membership change is pending. */
-  readonly hasAppliedWholeLog: boolean
-  /**
-   * True if the member has won a Raft election. `isLeader` also requires that it has applied an entry of its
-   * term.
-   */
-  readonly hasRaftLeaderRole: boolean
-  /** True if the member was the leader as of its last loop iteration. */
-  readonly isLeader: boolean
-  readonly term: number
-  readonly appliedLogIndex: number
-  /** Number of write batches that the member's Raft log has synced to disk. */
-  readonly syncedLogBatchCount: number
-  /**
-   * Returns the number of synced log batches that this member has on record for the member `of`, or -1 if it
-   * has no record of that member's current process.
-   */
-  lastKnownSyncedBatchCountOf(of: SimulatedMemberProcess): number
-  /**
-   * A random ID of this run of the process, which distinguishes it from one started from a copy of its disk.
-   */
-  readonly processStartNonce: string
+/** What an administrator's task can do at the leader. */
+export type Leader = Pick<NodeEnvironment, 'random' | 'recordTraceEvent'> & {
+  /** Identifies this run of the leader's process. */
+  readonly process: object
+  readonly store: Store
+  propose(entry: Uint8Array): Promise<ProposalOutcome>
 }
-export type StartMemberProcess = (environment: NodeEnvironment) => SimulatedMemberProcess
 
 export const addressOfNode = (number: number): string => `h${number}:5560`
 

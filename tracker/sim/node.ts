@@ -3,8 +3,11 @@
 import type { Core } from '@skep/raft'
 import type { MemberClock } from '@skep/testing/sim/clock.ts'
 import type { DiskLatency, VirtualDisk } from '@skep/testing/sim/disk.ts'
+import type { ReplicaOptions } from '../replica-thread/messages.ts'
+import type { TableLimits } from '../swarm/table/layout.ts'
 import type { FrontEnd } from './front-end.ts'
-import type { InjectedBug, SimulatedMemberProcess, StartMemberProcess } from './host.ts'
+import { type InjectedBug, KEEPALIVE_INTERVAL_MS, REQUEST_TIMEOUT_MS } from './host.ts'
+import type { SimulatedProcess } from './process.ts'
 
 export type ClusterOptions = {
   readonly seed: number
@@ -25,7 +28,6 @@ export type ClusterOptions = {
   readonly injectedBug: InjectedBug | null
   /** Rate of changes at which front ends start rate limiting. 0 disables it. */
   readonly floodThreshold: number
-  readonly startMemberProcess: StartMemberProcess
   readonly raftCore: Core
   readonly printTraceLine: ((line: string) => void) | null
 }
@@ -39,13 +41,11 @@ export type SimulatedNode = {
   disk: VirtualDisk
   /** Simulation time from which the node runs a release that supports the newest cluster version. */
   readonly upgradeAtMs: number
-  member: SimulatedMemberProcess | null
+  member: SimulatedProcess | null
   frontEnd: FrontEnd | null
   startCount: number
   /** True if the node is permanently gone and never returns under this member ID. */
   isPermanentlyGone: boolean
-  /** True while a graceful stop is in progress. */
-  isStoppingGracefully: boolean
   /**
    * True if the node's disk is an older copy of its own or a copy of another node's. The cluster must reject
    * it.
@@ -56,3 +56,47 @@ export type SimulatedNode = {
   /** Callbacks that arrived while the process was paused. */
   callbacksDeferredByPause: (() => void)[]
 }
+
+/** Capacities of a swarm table: small enough to hash quickly, and large enough that it never fills up. */
+const TABLE_LIMITS: TableLimits = {
+  torrents: 1024,
+  extensions: 64,
+  pages4: 128,
+  pages6: 64,
+  pagesTags: 64,
+  directoryWords: 4096,
+  access: 16,
+  details: false,
+}
+/** The `--id` that an initial member requests, by its name. The values are chosen to conflict. */
+const REQUESTED_ID_BY_NAME: Readonly<Record<string, number>> = { r2: 18, r4: 18, r5: 2 }
+
+/** Returns the options with which a node's replica starts, apart from the settings and shared buffers. */
+export const replicaOptionsOf = (
+  { name, joinsExistingCluster }: SimulatedNode,
+  { snapshotLogBytes, maxVoters, preferHighest }: ClusterOptions,
+  addresses: Pick<NonNullable<ReplicaOptions['cluster']>, 'address' | 'initialMembers' | 'joinAddresses'>,
+) => ({
+  name,
+  id: joinsExistingCluster ? null : (REQUESTED_ID_BY_NAME[name] ?? null),
+  dataDir: '',
+  memoryBytes: 2 ** 20,
+  peerDetails: false,
+  bootstrapLimits: TABLE_LIMITS,
+  snapshotLogBytes,
+  snapshotPartBytes: 2048,
+  requestTimeoutMs: REQUEST_TIMEOUT_MS,
+  raiseClusterVersionAfterMs: 0,
+  cluster: {
+    ...addresses,
+    replicaHost: '',
+    replicaPort: 0,
+    networkKeys: ['the simulated network has no authentication'],
+    learner: false,
+    autoPromote: true,
+    allowFaults: false,
+    keepaliveMs: KEEPALIVE_INTERVAL_MS,
+    maxVoters,
+    preferHighest,
+  },
+})

@@ -7,7 +7,6 @@ import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import type { AdminChangeResult } from '../admin/control/changes.ts'
 import { importPasskeyBatch } from '../admin/control/passkey-import.ts'
 import { encodePasskey } from '../announce/auth/passkey.ts'
-import type { Member } from '../replica/member.ts'
 import { addCredentialEntry } from '../swarm/credentials/credential-entry.ts'
 import {
   findCredentialByName,
@@ -17,7 +16,7 @@ import {
 } from '../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../swarm/entries/entry.ts'
 import type { Store } from '../swarm/table/store.ts'
-import type { NodeEnvironment } from './host.ts'
+import type { Leader } from './host.ts'
 
 const PASSKEY_NAME = 'crowd'
 /** Time after which every serving member has applied a new setting. */
@@ -44,23 +43,23 @@ export class SimulatedPasskey {
   private availableSinceMs = Number.POSITIVE_INFINITY
 
   /** The leader's periodic task: enables passkeys and creates one. */
-  enableAndCreatePasskey(environment: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): void {
-    const { store, injectedBug, random } = environment
-    if (!this.enabled || injectedBug !== null || this.passkeyText !== null || store.clusterId === '') return
+  enableAndCreatePasskey(leader: Leader): void {
+    const { store, random } = leader
+    if (!this.enabled || this.passkeyText !== null) return
     if (passkeyMode(store) === PASSKEYS_OFF) {
       this.wasEnabledAfterBootstrap = true
-      void member.propose(settingsEntry({ passkeys: 'optional' }))
+      void leader.propose(settingsEntry({ passkeys: 'optional' }))
       return
     }
     if (this.import !== null) {
       if (this.import.isAcknowledged) this.passkeyText = IMPORTED_PASSKEY.text
-      else void this.import.sendNextBatch(environment, member)
+      else void this.import.sendNextBatch(leader)
       return
     }
     const passkey = findCredentialByName(store, 'passkey', PASSKEY_NAME)
     if (passkey === null) {
       const initialSigningKeyBytes = random.bytes(64)
-      void member.propose(
+      void leader.propose(
         addCredentialEntry({
           kind: 'passkey',
           name: PASSKEY_NAME,
@@ -206,13 +205,13 @@ export class SimulatedImport {
   private importId = 0
   private sentRowCount = 0
   /** The process that handles the current batch. A batch at another process may never get a response. */
-  private busyProcess: NodeEnvironment | null = null
+  private busyProcess: object | null = null
 
   /** The leader's periodic task: sends the next batch, or starts again after a failure. */
-  async sendNextBatch(environment: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): Promise<void> {
-    const { store, random } = environment
-    if (this.isAcknowledged || this.busyProcess === environment) return
-    this.busyProcess = environment
+  async sendNextBatch(leader: Leader): Promise<void> {
+    const { store, random } = leader
+    if (this.isAcknowledged || this.busyProcess === leader.process) return
+    this.busyProcess = leader.process
     const end = this.sentRowCount + ROWS_PER_BATCH
     const rows = IMPORTED_NAMES.slice(this.sentRowCount, end).map((name) => ({
       name,
@@ -221,15 +220,15 @@ export class SimulatedImport {
     }))
     const batch = { importId: this.importId, rows, isLast: end >= IMPORTED_NAMES.length }
     const commitEntry = async (entry: Uint8Array): Promise<AdminChangeResult> => {
-      const outcome = await member.propose(entry)
+      const outcome = await leader.propose(entry)
       return outcome === 'committed' ? { kind: 'done' } : { kind: outcome, reason: '' }
     }
     const result = await importPasskeyBatch(store, commitEntry, batch, 0, 1 + random.below(2 ** 31))
     if (result.kind === 'done' && batch.isLast) {
       this.isAcknowledged = true
-      environment.recordTraceEvent('imported')
+      leader.recordTraceEvent('imported')
     }
-    if (this.busyProcess !== environment) return
+    if (this.busyProcess !== leader.process) return
     this.busyProcess = null
     if (result.kind === 'refused' || result.kind === 'unknown') return
     this.importId = result.kind === 'done' ? result.importId : 0

@@ -174,9 +174,9 @@ export class SharedReplicaState {
    * Marks the replica thread as asleep and returns the result of `Atomics.waitAsync` (replica thread only).
    * The caller must check the front ends' rings once more before awaiting it.
    */
-  sleepReplicaThread(timeoutMs: number): { async: boolean; value: Promise<string> | string } {
+  sleepReplicaThread(timeoutMs: number, waitAsync = Atomics.waitAsync) {
     Atomics.store(this.int32View, REPLICA_SLEEPING_WORD_INDEX, 1)
-    return Atomics.waitAsync(this.int32View, REPLICA_SLEEPING_WORD_INDEX, 1, timeoutMs)
+    return waitAsync(this.int32View, REPLICA_SLEEPING_WORD_INDEX, 1, timeoutMs)
   }
 
   /** Marks the replica thread as awake, so that front ends do not try to wake it (replica thread only). */

@@ -39,7 +39,7 @@ export type TransferSenderOptions = {
    * Size of the parts in which a snapshot is sent, which must be equal on all replicas. Defaults to
    * SNAPSHOT_PART_BYTES; tests use less.
    */
-  readonly partBytes?: number
+  readonly partBytes?: number | undefined
 }
 
 type LogEntryRetention = { readonly release: () => void; releaseAtMs: number }

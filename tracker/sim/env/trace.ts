@@ -51,7 +51,7 @@ const EVENT_FORMATTERS = {
   rate: (ppm: number) => `clock drifts by ${ppm} ppm`,
   broken: (to: number, channel: number) => `connection ${channel} to ${memberLabel(to)} broke`,
   connected: (to: number, channel: number) => `connection ${channel} to ${memberLabel(to)} reestablished`,
-  change: (what: number) => `receives a request to ${MEMBERSHIP_CHANGE_NAMES[what]} members`,
+  change: (what: number) => `receives the membership request "${MEMBERSHIP_CHANGE_KINDS[what]}"`,
   raise: (clusterVersion: number) => `proposes cluster version ${clusterVersion}`,
   imported: () => 'acknowledges a passkey import',
   restore: (chunks: number) => `restores a backup of ${chunks} torrents`,
@@ -74,7 +74,7 @@ const EVENT_KIND_CODES = Object.fromEntries(EVENT_KINDS.map((kind, i) => [kind, 
 >
 export const RAFT_ROLE_NAMES = ['follower', 'candidate', 'leader', 'pre-candidate'] as const
 export const DISK_FAULT_NAMES = ['none', 'full', 'fails', 'fails-but-lands'] as const
-const MEMBERSHIP_CHANGE_NAMES = ['add', 'promote', 'demote', 'remove', 'transfer leadership among'] as const
+export const MEMBERSHIP_CHANGE_KINDS = ['add', 'promote', 'demote', 'remove', 'transfer'] as const
 const UDP_ACTION_NAMES = ['connect', 'announce', 'scrape', 'error'] as const
 /** In the trace, messages other than Raft's have type numbers starting at this one. */
 export const FIRST_NON_RAFT_MESSAGE_TYPE = 100

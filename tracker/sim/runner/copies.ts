@@ -42,7 +42,7 @@ const HEALTHY_TIME_BEFORE_CLONING_MS = 600
  */
 const MAX_DOWNTIME_BEFORE_ROLLBACK_MS = 3000
 
-type DiskCopy = { readonly disk: VirtualDisk; readonly syncedLogBatchCount: number; readonly nonce: string }
+type DiskCopy = { readonly disk: VirtualDisk; readonly syncedLogBatchCount: number }
 
 export type DiskCopyFaultsOptions = {
   readonly cluster: Cluster
@@ -83,7 +83,6 @@ export class DiskCopyFaults {
     copies.push({
       disk: disk.copy(),
       syncedLogBatchCount: member.syncedLogBatchCount,
-      nonce: member.processStartNonce,
     })
     if (copies.length > MAX_COPIES_PER_NODE) copies.shift()
     this.copiesByNode.set(number, copies)
@@ -95,6 +94,7 @@ export class DiskCopyFaults {
     this.pollUntil(
       () =>
         this.isClusterHealthy(number) &&
+        this.areLogsApplied() &&
         this.oldestDetectablyStaleCopy(number) !== null &&
         canAffordToLoseNode(number),
       WAIT_FOR_HEALTHY_CLUSTER_MS,
@@ -123,8 +123,19 @@ export class DiskCopyFaults {
 
   startDuplicateOfMember(number: number, done: () => void): void {
     const { cluster, random, canAffordToLoseNode } = this.options
+    let healthySinceMs = Number.POSITIVE_INFINITY
     this.pollUntil(
-      () => this.isClusterHealthy(number) && canAffordToLoseNode(number),
+      () => {
+        const nowMs = cluster.clock.now()
+        healthySinceMs = this.isClusterHealthy(number)
+          ? Math.min(healthySinceMs, nowMs)
+          : Number.POSITIVE_INFINITY
+        return (
+          nowMs - healthySinceMs >= HEALTHY_TIME_BEFORE_CLONING_MS &&
+          this.areLogsApplied() &&
+          canAffordToLoseNode(number)
+        )
+      },
       WAIT_FOR_HEALTHY_CLUSTER_MS,
       (found) => {
         if (!found) return done()
@@ -136,7 +147,6 @@ export class DiskCopyFaults {
         if (where === 'aside') this.isolateCopyWithOneFollower(copy.nodeNumber, number)
         this.expectRejected(copy.nodeNumber, `was started from a copy of m${number}'s disk`, done)
       },
-      HEALTHY_TIME_BEFORE_CLONING_MS,
     )
   }
 
@@ -263,17 +273,13 @@ export class DiskCopyFaults {
     const leader = cluster.leaderNodeNumber()
     if (!isFaultFree() || leader === 0 || !cluster.memberNodeNumbers().includes(number)) return false
     const up = (n: number): boolean => {
-      const { member, clock, isStoppingGracefully } = cluster.node(n)
-      return member?.acceptsMemberConnections === true && !clock.isPaused && !isStoppingGracefully
+      const { member, clock } = cluster.node(n)
+      return member?.acceptsMemberConnections === true && !clock.isPaused && !member.isStopping
     }
     // A member that has not seen the end of a joint configuration still needs votes from both halves.
     const isUpToDate = (n: number): boolean => {
       const { member } = cluster.node(n)
-      return (
-        member?.hasAppliedWholeLog === true &&
-        !member.isInJointConfiguration &&
-        member.memberNodeNumbers.length > 0
-      )
+      return member !== null && !member.isInJointConfiguration && member.memberNodeNumbers.length > 0
     }
     // A restarted member is not admitted yet while its previous process may still be connected.
     const lead = cluster.node(leader).member!
@@ -284,6 +290,11 @@ export class DiskCopyFaults {
       cluster.memberNodeNumbers().every(isUpToDate) &&
       cluster.memberNodeNumbers().every(counts)
     )
+  }
+
+  private areLogsApplied(): boolean {
+    const { cluster } = this.options
+    return cluster.memberNodeNumbers().every((n) => cluster.node(n).member!.hasAppliedWholeLog)
   }
 
   /**
@@ -304,22 +315,13 @@ export class DiskCopyFaults {
     )
   }
 
-  /**
-   * Polls until the condition has held for `forMs` or the timeout expires, then calls `then` with the result.
-   */
-  private pollUntil(
-    condition: () => boolean,
-    timeoutMs: number,
-    then: (condition: boolean) => void,
-    forMs = 0,
-  ): void {
+  /** Polls until the condition holds or the timeout expires, then calls `then` with the result. */
+  private pollUntil(condition: () => boolean, timeoutMs: number, then: (condition: boolean) => void): void {
     const { cluster, isFaultInjectionStopped } = this.options
     const untilMs = cluster.clock.now() + timeoutMs
-    let sinceMs = Number.POSITIVE_INFINITY
     const poll = (): void => {
       if (isFaultInjectionStopped()) return
-      sinceMs = condition() ? Math.min(sinceMs, cluster.clock.now()) : Number.POSITIVE_INFINITY
-      if (cluster.clock.now() - sinceMs >= forMs) then(true)
+      if (condition()) then(true)
       else if (cluster.clock.now() >= untilMs) then(false)
       else cluster.clock.after(CONDITION_POLL_INTERVAL_MS, poll)
     }

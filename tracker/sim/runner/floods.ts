@@ -16,7 +16,6 @@ import {
 import { Cluster } from '../cluster.ts'
 import type { Endpoint } from '../front-end.ts'
 import { peerAddressKeyOf } from '../history.ts'
-import { startMember } from '../member/member.ts'
 import {
   type ClientEnvironment,
   firstInt32OfInfoHash,
@@ -188,7 +187,6 @@ export const simulateFlood = async (
     diskLatency: { syncMs: 1, syncJitterMs: 0.1 },
     maxClockDriftFraction: 0.005,
     floodThreshold: RATE_LIMIT_CHANGES_PER_SECOND,
-    startMemberProcess: startMember,
     raftCore: await sharedRaftCoreWithRandom(random.fork()),
   })
   const { clock, checkers, infoHashes } = cluster
@@ -239,7 +237,7 @@ export const simulateFlood = async (
   await pass(FLOOD_DURATION_MS / 2)
   for (const end of ends) end()
   if (checkers.firstViolation === null) await healAndAwaitRecovery(cluster)
-  cluster.stopAllMembers()
+  cluster.destroyRaftGroups()
   return {
     firstViolation: checkers.firstViolation,
     legitimatePeerStats: { requestCount: neighbors.requestCount, responseCount: neighbors.responseCount },

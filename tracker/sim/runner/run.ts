@@ -1,12 +1,12 @@
 // Runs one simulation: a period with faults, then healing, after which the cluster must serve again within a
 // time limit and have lost nothing. The checkers are consulted after every event.
 
+import { setImmediate } from 'node:timers/promises'
 import { type Core, loadCore, RaftPanic } from '@skep/raft'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Cluster } from '../cluster.ts'
 import type { EventKind } from '../env/trace.ts'
 import type { InjectedBug } from '../host.ts'
-import { startMember } from '../member/member.ts'
 import { SimulatedImport } from '../passkeys.ts'
 import { describePlan, type Fault, FaultInjector, randomFaultPlan } from './faults.ts'
 
@@ -70,6 +70,8 @@ export const sharedRaftCoreWithRandom = async (random: Random): Promise<Core> =>
 }
 
 export const runSimulation = async (options: RunOptions): Promise<SimulationResult> => {
+  // A run never returns to the event loop, so let signals and output be handled first.
+  await setImmediate()
   const random = new Random(options.seed)
   const plan = randomFaultPlan(random, options.faults)
   const silentPeersExpire = random.chance(0.2)
@@ -90,7 +92,6 @@ export const runSimulation = async (options: RunOptions): Promise<SimulationResu
     maxClockDriftFraction: jumps ? 0 : random.pick([0, 0.005, 0.04]),
     injectedBug: options.injectedBug,
     floodThreshold: 0,
-    startMemberProcess: startMember,
     raftCore: await sharedRaftCoreWithRandom(random.fork()),
     printTraceLine: options.printTraceLine,
   })
@@ -108,7 +109,7 @@ export const runSimulation = async (options: RunOptions): Promise<SimulationResu
   await runUntil(cluster, () => clock.nextDueMs() > ends)
   faults.stop()
   const recoveryMs = checkers.firstViolation === null ? await healAndAwaitRecovery(cluster) : 0
-  cluster.stopAllMembers()
+  cluster.destroyRaftGroups()
   if (checkers.firstViolation?.includes(RaftPanic.name)) sharedRaftCore = null
   return {
     firstViolation: checkers.firstViolation,

@@ -1,13 +1,10 @@
-// A simulated member's network: the counterpart of replica-thread/network.ts, over simulated messages
-// instead of sockets. Frames use the real encoding, and connections and admission follow simplified versions
-// of the real rules. TLS is not simulated.
+// The simulated counterpart of the TCP transport between replicas. Frames use the real encoding, and the
+// replica's own callbacks decide on admission. TLS, the WebSocket relay and links to other shards are not
+// simulated.
 
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
-import { type AdvertisedAddress, AdvertisedAddresses } from '../../replica/directory/advertised-addresses.ts'
-import type { Directory } from '../../replica/directory/directory.ts'
-import { MembersNotInDirectory } from '../../replica/membership/unknown-members.ts'
-import { FrameWriter } from '../../replica/transport/frame-writer.ts'
-import { raftMessageType, WireClock } from '../../replica/transport/frames/echo.ts'
+import { FrameWriter } from '../replica/transport/frame-writer.ts'
+import { raftMessageType, WireClock } from '../replica/transport/frames/echo.ts'
 import {
   BATCH_FRAME,
   BATCH_VERDICT_FRAME,
@@ -21,57 +18,48 @@ import {
   STREAM_ACK_FRAME,
   STREAM_CHUNK_FRAME,
   writeHeader,
-} from '../../replica/transport/frames/frame.ts'
+} from '../replica/transport/frames/frame.ts'
+import { encodeBatchIdAndVerdict, type Rejection } from '../replica/transport/frames/frame-body.ts'
+import { FrameDecoder } from '../replica/transport/frames/frame-decoder.ts'
 import {
-  encodeBatchIdAndVerdict,
-  type IncarnationInfo,
-  type Rejection,
-} from '../../replica/transport/frames/frame-body.ts'
-import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
-import {
+  type Address,
   APPENDS_CHANNEL,
   BULK_CHANNEL,
   type LocalIdentity,
   type OutgoingStream,
-} from '../../replica/transport/frames/types.ts'
-import type { StreamConnection } from '../../replica/transport/stream.ts'
-import type { NetworkEventHandler } from '../../replica-thread/network.ts'
-import { MAX_MISSED_KEEPALIVES } from '../../threads/timeouts.ts'
-import { createResendOldBatchInjector } from '../canaries.ts'
-import { FIRST_NON_RAFT_MESSAGE_TYPE } from '../env/trace.ts'
-import { type Frame, KEEPALIVE_INTERVAL_MS, type NodeEnvironment, nodeNumberOfAddress } from '../host.ts'
+  type Peer,
+  type TransportCallbacks,
+} from '../replica/transport/frames/types.ts'
+import type { StreamConnection } from '../replica/transport/stream.ts'
+import type { TcpOptions } from '../replica/transport/tcp.ts'
+import type { ReplicaTransport } from '../replica-thread/host.ts'
+import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
+import { FIRST_NON_RAFT_MESSAGE_TYPE } from './env/trace.ts'
+import { type Frame, KEEPALIVE_INTERVAL_MS, type NodeEnvironment, nodeNumberOfAddress } from './host.ts'
 import { isStreamFrameKind, SimulatedSnapshotStreams } from './streams.ts'
 
-/** Identifies the member, and the run of its process, that sent a simulated message. */
-type MessageSender = {
-  readonly id: number
-  readonly name: string
-  readonly address: string
-  readonly startCount: number
-  readonly clusterVersion: number
-  /** Details of this run of the sender's process (its "incarnation"). Absent until the sender is a member. */
-  readonly processStartInfo: IncarnationInfo | undefined
-}
 /** The process of another member that has passed the admission check, and the node that it runs on. */
 type AdmittedMemberProcess = {
   readonly nodeNumber: number
   readonly nonce: string
   lastContactMs: number
   hasExited: boolean
+  /** True after a connection from the process broke, so that it must pass the admission check again. */
+  mustRedial: boolean
   /**
    * When a second process connects with this member ID, this process is pinged to see if it is still alive.
    * This field holds that second process's random ID (nonce) once the ping is answered.
    */
   lastAnsweredPingNonce: string
 }
-type SentFrame = Frame & { readonly sender: MessageSender } & FrameContent
+type SentFrame = Frame & { readonly sender: LocalIdentity; readonly senderStartCount: number } & FrameContent
 type FrameContent =
   | { readonly kind: 'frame'; readonly bytes: Uint8Array }
   | {
       readonly kind: 'refused'
       readonly rejection: Rejection
       /** Random ID of the process that was rejected, so that a restarted process ignores the rejection. */
-      readonly nonce: string | undefined
+      readonly nonce: string
     }
   | { readonly kind: 'ping' | 'pong'; readonly nonce: string }
   | { readonly kind: 'query'; readonly queryId: number; readonly bytes: Uint8Array }
@@ -101,23 +89,17 @@ const SILENT_PROCESS_DEAD_AFTER_MS = KEEPALIVE_INTERVAL_MS * (MAX_MISSED_KEEPALI
 /** How long a simulated node waits for the response to a bootstrap or join query. */
 const QUERY_TIMEOUT_MS = 1000
 
-export class SimulatedNetwork {
+export class SimulatedTransport implements ReplicaTransport {
+  isListening = false
   private readonly environment: NodeEnvironment
+  private readonly callbacks: TransportCallbacks
   private readonly frameTimestampClock: WireClock
   private readonly frameWriter: FrameWriter
   private readonly decoder = new FrameDecoder(MAX_FRAME_BYTES)
   private readonly snapshotStreams: SimulatedSnapshotStreams
-  private readonly localIdentity: LocalIdentity
   private clusterIdPrefix = clusterIdPrefixWords('')
-  private readonly unknownMembers = new MembersNotInDirectory()
-  private readonly advertisedAddresses = new AdvertisedAddresses((advertised) =>
-    this.environment.injectedBug === 'records-copy-address'
-      ? 'current'
-      : (this.handler.incarnationState?.(advertised) ?? 'unconfirmed'),
-  )
-  private directory: Directory | null = null
-  /** Node numbers of the peers, by member ID. */
-  private nodeNumbersById = new Map<number, number>()
+  /** The node numbers at the peers' registered and alternative addresses, by member ID. 0 means none. */
+  private nodesById = new Map<number, readonly [registered: number, alternative: number]>()
   /** Member IDs seen in messages, by node number. */
   private readonly memberIdsByNode = new Map<number, number>()
   /** The highest process start count seen in messages, by node number. */
@@ -126,73 +108,55 @@ export class SimulatedNetwork {
   private readonly admittedProcessByMemberId = new Map<number, AdmittedMemberProcess>()
   private readonly answerCallbacksByQueryId = new Map<number, (answer: Uint8Array) => void>()
   private sentQueryCount = 0
-  private readonly injectResendOldBatchBug: (section: Uint8Array) => Uint8Array
-  private id = 0
-  private handler: NetworkEventHandler
 
-  /** `query` answers other nodes' queries during bootstrap, until `attach` is called. */
-  constructor(environment: NodeEnvironment, query: (bytes: Uint8Array) => Promise<Uint8Array>) {
+  // The parts of the TCP transport that are not simulated.
+  readonly rejectedConnections = []
+  tryTakeOver = () => false
+  sendWebSocketRelay = () => false
+  relayReachableMemberIds = () => []
+  setFault = () => false
+  status = () => []
+  recordWrongKey = () => {}
+
+  constructor(environment: NodeEnvironment, { localIdentity, callbacks, now, random }: TcpOptions) {
     this.environment = environment
-    this.injectResendOldBatchBug = createResendOldBatchInjector(environment.injectedBug)
-    this.frameTimestampClock = new WireClock(environment.clock.now(), environment.random.nextFraction())
-    this.handler = { ...HANDLER_BEFORE_BOOTSTRAP, onQuery: query }
-    const { name, address, startCount } = environment
-    this.localIdentity = {
-      clusterId: '',
-      id: 0,
-      name,
-      address,
-      maxClusterVersion: environment.maxClusterVersion,
-      incarnation: startCount,
-    }
-    this.frameWriter = new FrameWriter(
-      this.localIdentity,
-      this.frameTimestampClock,
-      () => environment.clock.now(),
-      {
-        fillRaftHeaderFields: (to, stamp) => this.handler.fillRaftHeaderFields(to, stamp),
-      },
-    )
+    this.callbacks = callbacks
+    this.frameTimestampClock = new WireClock(now(), random())
+    this.frameWriter = new FrameWriter(localIdentity, this.frameTimestampClock, now, callbacks)
     this.snapshotStreams = new SimulatedSnapshotStreams({
       writer: this.frameWriter,
       bulkConnectionTo: (to) => this.frameSinkToMember(to, BULK_CHANNEL),
       onAckSendFailed: (member) => environment.breakConnection(this.nodeNumberOfMember(member), BULK_CHANNEL),
-      onIncomingStream: (begin) => this.handler.onStreamBegin(begin),
+      onIncomingStream: (begin) => callbacks.onStreamBegin(begin),
     })
   }
 
-  /** Routes all network events to `handler`, now that this node is a cluster member. */
-  attach(clusterId: string, id: number, info: IncarnationInfo, handler: NetworkEventHandler): void {
-    this.id = id
-    this.handler = handler
-    this.clusterIdPrefix = clusterIdPrefixWords(clusterId)
-    this.frameWriter.setLocalIdentity({ ...this.localIdentity, clusterId, id, incarnationInfo: info })
+  async listen(): Promise<Address> {
+    this.isListening = true
+    return { host: '', port: 0 }
   }
 
-  /** Updates the node numbers of the other members from the replicated list of members and addresses. */
-  setDirectory(directory: Directory, id: number): void {
-    this.directory = directory
-    const peers = this.unknownMembers.peersToDial(directory, id)
-    this.nodeNumbersById = new Map(peers.map((p) => [p.id, nodeNumberOfAddress(`${p.address.host}:1`)]))
+  async close(): Promise<void> {
+    this.isListening = false
+    for (const id of this.memberIdsByNode.values()) this.snapshotStreams.onConnectionBroken(id)
+    this.nodesById.clear()
   }
 
-  /**
-   * Returns the members whose advertised address differs from the directory, as in
-   * replica-thread/network.ts.
-   */
-  changedMemberAddresses(): readonly AdvertisedAddress[] {
-    const { directory, handler } = this
-    return directory === null
-      ? []
-      : this.advertisedAddresses.changedAddressesToReport(directory, handler.currentLeaderId?.() ?? 0)
+  setLocalIdentity(identity: LocalIdentity): void {
+    this.clusterIdPrefix = clusterIdPrefixWords(identity.clusterId)
+    this.frameWriter.setLocalIdentity(identity)
   }
 
-  recordAdvertisedAddress(advertised: AdvertisedAddress): void {
-    if (this.directory !== null) this.advertisedAddresses.recordAddress(this.directory, advertised)
+  setPeers(peers: readonly Peer[]): void {
+    const before = this.nodesById
+    this.nodesById = new Map(peers.map((p) => [p.id, [nodeAt(p.address), nodeAt(p.alternativeAddress)]]))
+    for (const id of before.keys()) if (!this.nodesById.has(id)) this.closeSuperseded(id)
   }
 
   nodeNumberOfMember(id: number): number {
-    return id === this.id ? this.environment.nodeNumber : (this.nodeNumbersById.get(id) ?? 0)
+    return id === this.frameWriter.localIdentity.id
+      ? this.environment.nodeNumber
+      : (this.nodesById.get(id)?.[0] ?? 0)
   }
 
   send(to: number, message: Uint8Array): void {
@@ -204,7 +168,7 @@ export class SimulatedNetwork {
       APPENDS_CHANNEL,
       BATCH_FRAME,
       to,
-      this.injectResendOldBatchBug(section),
+      section,
       encodeBatchIdAndVerdict(its, number),
     )
   }
@@ -230,37 +194,36 @@ export class SimulatedNetwork {
     return this.snapshotStreams.open(to, head, totalBytes)
   }
 
-  query(address: string, query: Uint8Array): Promise<Uint8Array> {
-    const { clock, signalPendingAsyncWork } = this.environment
+  query(address: Address, query: Uint8Array): Promise<Uint8Array> {
+    const { clock } = this.environment
     const queryId = ++this.sentQueryCount
     const bytes = Uint8Array.from(query)
     return new Promise((resolve, reject) => {
       const timeout = clock.after(QUERY_TIMEOUT_MS, () => {
         this.answerCallbacksByQueryId.delete(queryId)
-        signalPendingAsyncWork()
         reject(new Error('no response'))
       })
       this.answerCallbacksByQueryId.set(queryId, (answer) => {
         clock.cancel(timeout)
         resolve(answer)
       })
-      this.sendDatagram(nodeNumberOfAddress(address), QUERY_TRACE_TYPE, { kind: 'query', queryId, bytes })
+      this.sendDatagram(nodeAt(address), QUERY_TRACE_TYPE, { kind: 'query', queryId, bytes })
     })
   }
 
   receive(from: number, message: Frame): void {
     const sent = message as SentFrame
     // Drop messages from an earlier process of the sender, whose connections would be closed by now.
-    if (sent.sender.startCount < (this.latestStartCountByNode.get(from) ?? 0)) return
+    if (!this.isListening || sent.senderStartCount < (this.latestStartCountByNode.get(from) ?? 0)) return
     switch (sent.kind) {
       case 'frame':
-        if (this.runAdmissionCheck(from, sent.sender)) this.decodeFrames(sent.bytes)
+        if (this.runAdmissionCheck(from, sent)) this.decodeFrames(sent.bytes)
         break
       case 'refused':
         // The sender has rejected this member's connection, so the snapshot streams between the two end.
         this.snapshotStreams.onRejectedByMember(sent.sender.id)
         if (sent.nonce === this.frameWriter.localIdentity.incarnationInfo?.nonce)
-          this.handler.onRejectedByMember(sent.sender.id, sent.rejection)
+          this.callbacks.onRejectedByMember(sent.sender.id, sent.rejection)
         break
       case 'query':
         void this.respondToQuery(from, sent.queryId, sent.bytes)
@@ -274,7 +237,7 @@ export class SimulatedNetwork {
         break
       case 'pong': {
         const admitted = this.admittedProcessByMemberId.get(sent.sender.id)
-        if (admitted !== undefined && admitted.nonce === sent.sender.processStartInfo?.nonce)
+        if (admitted !== undefined && admitted.nonce === sent.sender.incarnationInfo?.nonce)
           admitted.lastAnsweredPingNonce = sent.nonce
       }
     }
@@ -282,19 +245,23 @@ export class SimulatedNetwork {
 
   /** Responds to a query. There is no response if the handler fails or the process has ended. */
   private async respondToQuery(to: number, queryId: number, query: Uint8Array): Promise<void> {
-    const bytes = await this.handler.onQuery(query).catch(() => null)
+    const bytes = await this.callbacks.onQuery(query).catch(() => null)
     if (bytes !== null) this.sendDatagram(to, QUERY_RESPONSE_TRACE_TYPE, { kind: 'answer', queryId, bytes })
   }
 
   /** Runs the admission check. Returns true if the sender is admitted, and notifies it of some rejections. */
-  private runAdmissionCheck(from: number, sender: MessageSender): boolean {
-    const { environment, directory } = this
-    const { id, name, address, startCount: incarnation, clusterVersion, processStartInfo } = sender
-    const nowMs = environment.clock.now()
+  private runAdmissionCheck(from: number, { sender, senderStartCount }: SentFrame): boolean {
+    const { id, incarnationInfo } = sender
+    const { nonce } = incarnationInfo!
+    const nowMs = this.environment.clock.now()
     const admitted = this.admittedProcessByMemberId.get(id)
-    const known = admitted !== undefined && admitted.nonce === processStartInfo?.nonce
+    const known = admitted?.nonce === nonce
     // Drop messages that arrive after the sender's connections have closed.
     if (known && admitted.hasExited) return false
+    if (known && !admitted.mustRedial) {
+      admitted.lastContactMs = nowMs
+      return true
+    }
     const other =
       known ||
       admitted === undefined ||
@@ -302,74 +269,40 @@ export class SimulatedNetwork {
       nowMs - admitted.lastContactMs > SILENT_PROCESS_DEAD_AFTER_MS
         ? null
         : admitted
-    const hello = {
-      clusterId: '',
-      from: id,
-      to: this.id,
-      name,
-      address,
-      channel: 0,
-      maxClusterVersion: clusterVersion,
-      incarnation,
-      dial: 1,
-      ...(processStartInfo === undefined || known ? {} : { incarnationInfo: processStartInfo }),
-    }
-    const rival = other === null ? null : { alive: other.lastAnsweredPingNonce === processStartInfo?.nonce }
-    const rejection = this.handler.rejectionForHello(hello, rival)
+    const hello = { ...sender, from: id, to: this.frameWriter.localIdentity.id, channel: 0, dial: 1 }
+    const rival = other && { alive: other.lastAnsweredPingNonce === nonce }
+    const rejection = this.callbacks.rejectionForHello(hello, rival)
     if (rejection !== null) {
       const shouldNotify =
         PER_PROCESS_REJECTION_CODES.includes(rejection.code) ||
-        (rejection.code === 'removed member' && from !== environment.nodeNumber)
-      if (shouldNotify)
-        this.sendDatagram(from, REJECTION_TRACE_TYPE, {
-          kind: 'refused',
-          rejection,
-          nonce: processStartInfo?.nonce,
-        })
-      if (rejection.code === 'possible duplicate' && other !== null && processStartInfo !== undefined)
-        this.sendDatagram(other.nodeNumber, PING_TRACE_TYPE, { kind: 'ping', nonce: processStartInfo.nonce })
+        (rejection.code === 'removed member' && from !== this.environment.nodeNumber)
+      if (shouldNotify) this.sendDatagram(from, REJECTION_TRACE_TYPE, { kind: 'refused', rejection, nonce })
+      if (rejection.code === 'possible duplicate' && other !== null)
+        this.sendDatagram(other.nodeNumber, PING_TRACE_TYPE, { kind: 'ping', nonce })
       return false
     }
-    if (known) admitted.lastContactMs = nowMs
-    else
-      this.admittedProcessByMemberId.set(id, {
-        nodeNumber: from,
-        nonce: processStartInfo?.nonce ?? '',
-        lastContactMs: nowMs,
-        hasExited: false,
-        lastAnsweredPingNonce: '',
-      })
-    this.recordAdmittedSender(from, sender)
-    if (processStartInfo !== undefined && !known)
-      this.recordAdvertisedAddress({
-        id,
-        address,
-        incarnation: processStartInfo.incarnation,
-        nonce: processStartInfo.nonce,
-        seen: true,
-      })
-    if (directory !== null && this.unknownMembers.recordConnection(directory, hello))
-      this.setDirectory(directory, this.id)
+    this.admittedProcessByMemberId.set(id, {
+      nodeNumber: from,
+      nonce,
+      lastContactMs: nowMs,
+      hasExited: false,
+      mustRedial: false,
+      lastAnsweredPingNonce: '',
+    })
+    this.memberIdsByNode.set(from, id)
+    if (senderStartCount === this.latestStartCountByNode.get(from)) return true
+    this.latestStartCountByNode.set(from, senderStartCount)
+    this.snapshotStreams.onConnectionBroken(id)
+    this.callbacks.onMemberStarted(id, sender.incarnation)
+    this.callbacks.onChannelUp(id, APPENDS_CHANNEL)
     return true
   }
 
-  private recordAdmittedSender(from: number, { id, startCount }: MessageSender): void {
-    const before = this.latestStartCountByNode.get(from) ?? 0
-    this.latestStartCountByNode.set(from, startCount)
-    this.memberIdsByNode.set(from, id)
-    if (startCount === before) return
-    this.snapshotStreams.onConnectionBroken(id)
-    this.handler.onMemberStarted(id)
-    this.handler.onMemberConnected(id)
-  }
-
-  /** Forgets a member's admitted process, because a newer one has replaced it. */
-  disconnectIncoming(id: number): void {
+  closeSuperseded(id: number): void {
     this.admittedProcessByMemberId.delete(id)
   }
 
-  /** Returns true if the process of member `id` that `nonce` identifies is connected. */
-  isConnected(id: number, nonce: string): boolean {
+  isProcessConnected(id: number, nonce: string): boolean {
     const admitted = this.admittedProcessByMemberId.get(id)
     return admitted?.hasExited === false && admitted.nonce === nonce
   }
@@ -386,7 +319,7 @@ export class SimulatedNetwork {
     const frame = decoder.nextFrame()
     if (frame === null) throw new Error(`received a malformed frame: ${decoder.error}`)
     if (
-      frame.to !== this.id ||
+      frame.to !== this.frameWriter.localIdentity.id ||
       frame.clusterIdHighWord !== clusterIdPrefix.high ||
       frame.clusterIdLowWord !== clusterIdPrefix.low
     )
@@ -397,8 +330,8 @@ export class SimulatedNetwork {
         : frameTimestampClock.toLocalTimeMs(frame.echoedTimestampUs, environment.clock.now())
     if (isStreamFrameKind(frame.kind)) this.snapshotStreams.receive(frame, bytes)
     else {
-      this.handler.onFrame(frame)
-      this.handler.onReadFinished()
+      this.callbacks.onFrame(frame)
+      this.callbacks.onReadFinished()
     }
   }
 
@@ -427,8 +360,11 @@ export class SimulatedNetwork {
         if (down()) return false
         const bytes = encodeFrame(head, stamp, body, prefix)
         const traceFields = traceFieldsOfFrame(head.kind, stamp.term, body, prefix)
+        const sender = this.frameWriter.localIdentity
+        const senderStartCount = environment.startCount
         environment.send(to, {
-          ...this.senderInfoForMessage(),
+          sender,
+          senderStartCount,
           kind: 'frame',
           bytes,
           traceFields,
@@ -441,28 +377,25 @@ export class SimulatedNetwork {
     }
   }
 
-  /**
-   * Returns the node number of the simulated host that runs a Raft member. Tries the member's advertised
-   * address if its usual host is down.
-   */
+  /** Returns the node at a member's registered address, or the one at its alternative if only that works. */
   private findNodeToReachMember(memberId: number): number | undefined {
-    const usual = this.nodeNumbersById.get(memberId)
-    if (usual === undefined || !this.environment.isConnectionDown(usual, APPENDS_CHANNEL)) return usual
-    const { directory, handler } = this
-    const advertised = this.advertisedAddresses
-      .addressesToDial(directory!, handler.currentLeaderId?.() ?? 0)
-      .findLast((m) => m.id === memberId)
-    const elsewhere = nodeNumberOfAddress(advertised?.address ?? '')
-    return elsewhere === 0 || this.environment.isConnectionDown(elsewhere, APPENDS_CHANNEL)
-      ? usual
-      : elsewhere
+    const [registered, alternative = 0] = this.nodesById.get(memberId) ?? []
+    const { isConnectionDown, memberIdAt } = this.environment
+    const usesAlternative =
+      alternative !== 0 &&
+      alternative !== registered &&
+      isConnectionDown(registered!, APPENDS_CHANNEL) &&
+      !isConnectionDown(alternative, APPENDS_CHANNEL) &&
+      memberIdAt(alternative) === memberId
+    return usesAlternative ? alternative : registered
   }
 
   private sendDatagram(to: number, type: number, content: FrameContent): void {
     if (to === 0) return
     const isResponse = content.kind !== 'query'
     this.environment.send(to, {
-      ...this.senderInfoForMessage(),
+      sender: this.frameWriter.localIdentity,
+      senderStartCount: this.environment.startCount,
       ...content,
       traceFields: [type, 0, 0, 0],
       channel: null,
@@ -470,43 +403,23 @@ export class SimulatedNetwork {
     } as SentFrame)
   }
 
-  private senderInfoForMessage(): { sender: MessageSender } {
-    const { name, address, startCount, maxClusterVersion: clusterVersion } = this.environment
-    return {
-      sender: {
-        id: this.id,
-        name,
-        address,
-        startCount,
-        clusterVersion,
-        processStartInfo: this.frameWriter.localIdentity.incarnationInfo,
-      },
-    }
-  }
-
   /** Called when a connection breaks. Frames sent on it may have been lost. */
   onConnectionBroken(member: number, channel: number): void {
-    if (channel === BULK_CHANNEL)
-      this.snapshotStreams.onConnectionBroken(this.memberIdsByNode.get(member) ?? 0)
+    const id = this.memberIdsByNode.get(member) ?? 0
+    const admitted = this.admittedProcessByMemberId.get(id)
+    if (admitted?.nodeNumber === member) admitted.mustRedial = true
+    if (channel === BULK_CHANNEL) this.snapshotStreams.onConnectionBroken(id)
   }
 
   /** Called when a broken connection is reestablished. */
   onReconnected(member: number, channel: number): void {
     if (channel !== APPENDS_CHANNEL) return
-    for (const [id, number] of this.nodeNumbersById) if (number === member) this.handler.onMemberConnected(id)
+    for (const [id, nodes] of this.nodesById)
+      if (nodes.includes(member)) this.callbacks.onChannelUp(id, channel)
   }
 }
 
-const HANDLER_BEFORE_BOOTSTRAP: Omit<NetworkEventHandler, 'onQuery'> = {
-  onFrame: () => {},
-  onReadFinished: () => {},
-  fillRaftHeaderFields: () => {},
-  rejectionForHello: () => ({ code: 'no cluster yet', message: 'not a member yet' }),
-  onMemberConnected: () => {},
-  onMemberStarted: () => {},
-  onRejectedByMember: () => {},
-  onStreamBegin: () => ({ code: 'no cluster yet', message: 'not a member yet' }),
-}
+const nodeAt = (address: Address | undefined): number => nodeNumberOfAddress(`${address?.host}:`)
 
 const EMPTY_BYTES = new Uint8Array(0)
 

@@ -1,0 +1,46 @@
+// What a replica needs from its surroundings: clock, disk, network, random source and the main thread.
+// thread.ts provides the real ones, and the simulator provides virtual ones.
+
+import type { Core } from '@skep/raft'
+import type { LogDisk } from '../replica/log/disk.ts'
+import type { queryReplica } from '../replica/membership/bootstrap/probe.ts'
+import type { TcpOptions, TcpTransport } from '../replica/transport/tcp.ts'
+import { monotonicMs } from '../threads/state.ts'
+import type { ReplicaCommand, ReplicaThreadEvent } from './messages.ts'
+
+export type Clock = {
+  /** Returns the monotonic time in milliseconds, on the same clock as the front ends. */
+  now(): number
+  setTimeout(run: () => void, ms: number): unknown
+  clearTimeout(timer: unknown): void
+  /** Resolves after `ms`. With 0, it only lets pending I/O run first. */
+  pause(ms: number): Promise<void>
+  /** `Atomics.waitAsync`, with its timeout on this clock. */
+  waitAsync: typeof Atomics.waitAsync
+}
+
+export const systemClock: Clock = {
+  now: monotonicMs,
+  setTimeout,
+  clearTimeout,
+  pause: (ms) => new Promise((resolve) => (ms === 0 ? setImmediate(resolve) : setTimeout(resolve, ms))),
+  waitAsync: Atomics.waitAsync,
+}
+
+/** The public members of the TCP transport. */
+export type ReplicaTransport = Pick<TcpTransport, keyof TcpTransport>
+
+export type ReplicaHost = {
+  readonly clock: Clock
+  readonly disk: LogDisk
+  readonly createTransport: (options: TcpOptions) => ReplicaTransport
+  readonly queryReplica: typeof queryReplica
+  readonly randomBytes: (count: number) => Buffer
+  /** Loads the Raft core, which has a random source of its own. */
+  readonly loadCore: () => Promise<Core>
+  /** The highest cluster version that this release supports. */
+  readonly maxClusterVersion: number
+  readonly emitToMainThread: (event: ReplicaThreadEvent) => void
+  /** Adds a listener for the main thread's commands. */
+  readonly onCommand: (listener: (command: ReplicaCommand) => void) => void
+}

@@ -1,0 +1,129 @@
+// Startup of a replica: opens the log, and bootstraps or joins a cluster unless the log already has an
+// identity. main-loop.ts continues from there.
+
+import { InjectedDiskDelay, withDiskDelay } from '../replica/log/disk-delay.ts'
+import type { LogStore } from '../replica/log/log.ts'
+import { openLog } from '../replica/log/store.ts'
+import { Bootstrap, BootstrapStopped } from '../replica/membership/bootstrap/flow.ts'
+import { NetworkKeys } from '../replica/transport/psk.ts'
+import type { BootstrapRecord } from '../swarm/entries/entry.ts'
+import { toWords } from '../swarm/slots/commands.ts'
+import { type TableLimits, tableLimitsForMemory } from '../swarm/table/layout.ts'
+import type { ReplicaHost } from './host.ts'
+import type { ReplicaOptions } from './messages.ts'
+import { Network } from './network.ts'
+import { createRestoreStep } from './restore.ts'
+
+/** The components that exist before the member is created. `network` is null for a standalone replica. */
+export type ReplicaStartupResources = Awaited<ReturnType<typeof startReplica>>
+
+/**
+ * Resolves once this replica is a cluster member. A stop command lets the current step end, and then rejects
+ * with BootstrapStopped.
+ */
+export async function startReplica(options: ReplicaOptions, host: ReplicaHost) {
+  const { cluster } = options
+  const startedAtMs = host.clock.now()
+  const networkKeys = new NetworkKeys(cluster?.networkKeys ?? [])
+  // The current addresses from `--peers-file`, or null if there is no such file.
+  let seedAddresses = cluster?.seedAddresses ?? null
+  let bootstrap: Bootstrap | undefined
+  let isStopped = false
+  host.onCommand((command) => {
+    if (command.kind === 'keys') networkKeys.replace(command.keys)
+    if (command.kind === 'seedAddresses') seedAddresses = command.seedAddresses
+    isStopped ||= command.kind === 'stop'
+    if (isStopped) bootstrap?.stop()
+  })
+  const throwIfStopped = (): void => {
+    if (isStopped) throw new BootstrapStopped('the replica was stopped during startup')
+  }
+  const diskDelayInjector = new InjectedDiskDelay()
+  const log = await openLog(withDiskDelay(host.disk, diskDelayInjector))
+  throwIfStopped()
+  const network = cluster
+    ? new Network(
+        host,
+        cluster,
+        networkKeys,
+        options.name,
+        (query) => bootstrap!.handleQuery(query),
+        () => seedAddresses ?? [],
+      )
+    : null
+  bootstrap = createBootstrap(options, host, log, network, () => seedAddresses)
+  await network?.transport.listen()
+  const identity = await bootstrap.run()
+  host.emitToMainThread({ kind: 'note', message: '' })
+  const core = await host.loadCore()
+  throwIfStopped()
+  return { ...host, options, startedAtMs, log, diskDelayInjector, core, identity, network }
+}
+
+function createBootstrap(
+  options: ReplicaOptions,
+  { clock, randomBytes, maxClusterVersion, emitToMainThread }: ReplicaHost,
+  log: LogStore,
+  network: Network | null,
+  seedAddresses: () => readonly string[] | null,
+): Bootstrap {
+  const { cluster, memoryBytes } = options
+  const shard = cluster?.shard ?? 0
+  const capacityError = (required: TableLimits) => findCapacityError(required, memoryBytes)
+  return new Bootstrap({
+    log,
+    name: options.name,
+    address: cluster?.address ?? '',
+    initialMembers: cluster?.initialMembers ?? [],
+    joinAddresses: cluster?.joinAddresses ?? null,
+    seedAddresses,
+    joinsAsPermanentLearner: cluster?.learner ?? false,
+    ...(typeof options.id === 'number' ? { number: options.id } : {}),
+    sendQuery: (address, query) => network!.queryReplicaAt(address, query),
+    randomUint32: () => randomBytes(4).readInt32LE(),
+    maxClusterVersion,
+    createBootstrapRecord: (clusterId, clusterVersion): BootstrapRecord => {
+      const words = toWords(randomBytes(24))
+      return {
+        clusterId,
+        hashKey: [...words.subarray(2)],
+        idKey: [words[0]!, words[1]!],
+        limits: options.bootstrapLimits ?? tableLimitsForMemory(memoryBytes, options.peerDetails),
+        settings: options.bootstrapSettings,
+        clusterVersion,
+        ...(shard === 0 ? {} : { shard }),
+      }
+    },
+    findIncompatibility: (record) =>
+      findShardMismatch(record as BootstrapRecord, shard) ??
+      capacityError((record as BootstrapRecord).limits),
+    restore: options.restoreFrom
+      ? createRestoreStep(options.restoreFrom, options, log, capacityError, (message) =>
+          emitToMainThread({ kind: 'warning', message }),
+        )
+      : null,
+    pause: clock.pause,
+    onStatusMessage: (message) => emitToMainThread({ kind: 'note', message }),
+  })
+}
+
+/** Returns an error message if the cluster was bootstrapped as another shard than `--shard`, or null. */
+const findShardMismatch = ({ shard = 0 }: BootstrapRecord, ownShard: number): string | null =>
+  shard === ownShard
+    ? null
+    : `this cluster is shard ${shard}, but --shard is ${ownShard}: use --shard ${shard}, or start a new cluster in an empty data directory`
+
+/**
+ * Returns an error message if `--memory` is too small for the cluster's bootstrap limits, or null. All
+ * members apply the same entries, so all need that capacity.
+ */
+const findCapacityError = (required: TableLimits, memoryBytes: number): string | null => {
+  const available = tableLimitsForMemory(memoryBytes, required.details)
+  for (const name of ['torrents', 'pages4', 'pages6'] as const)
+    if (available[name] < required[name])
+      return (
+        `this cluster was bootstrapped with capacity for ${required.torrents} torrents and ${required.pages4 * 64} IPv4 peers; ` +
+        `--memory ${Math.floor(memoryBytes / 2 ** 20)}MiB is too small: use at least the value from bootstrap`
+      )
+  return null
+}
