@@ -175,3 +175,32 @@ test("paths that lead out of the torrent's directory or to the agent's secrets a
   await assert.rejects(importTorrent({ pieces: '' }), /do not match/)
   assert.deepEqual((await client.request({ command: 'list' })).torrents, [])
 })
+
+test("BitComet's padding files, which libtorrent 2.0.8 and 2.1.1 do not store, need not exist", async (t) => {
+  const { client, folder, importTorrent } = await setUp(t)
+  const files = [
+    { path: ['one'], length: 100 },
+    {
+      path: ['_____padding_file_0_if you see this file, please update to BitComet 0.85 or above____'],
+      length: PIECE_BYTES - 100,
+    },
+    { path: ['two'], length: PIECE_BYTES },
+  ]
+  const firstHash = createHash('sha1')
+    .update(Buffer.from(DATA.subarray(0, PIECE_BYTES)).fill(0, 100))
+    .digest()
+  const { length: _, ...info } = { ...INFO, files, pieces: Buffer.concat([firstHash, PIECE_HASH]) }
+  const source = { kind: 'torrent', torrent: encode({ info }).toBase64() } as const
+  mkdirSync(join(folder, 'a'))
+  writeFileSync(join(folder, 'a/one'), DATA.subarray(0, 100))
+  writeFileSync(join(folder, 'a/two'), DATA.subarray(0, PIECE_BYTES))
+  const { infoHash } = await importTorrent({
+    source,
+    files: files.map(() => ({ path: null, priority: 'normal' })),
+  })
+  await waitForTorrent(client, isSeeding)
+  await client.request({ command: 'remove', torrents: [infoHash] })
+  await client.request({ command: 'add', source })
+  await waitForTorrent(client, isSeeding)
+  assert.deepEqual(readdirSync(join(folder, 'a')), ['one', 'two'])
+})

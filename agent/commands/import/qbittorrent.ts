@@ -4,7 +4,7 @@
 
 import { copyFileSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { basename, isAbsolute, join } from 'node:path'
+import { basename, dirname, isAbsolute, join } from 'node:path'
 import type { FilePriority } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import type { ImportedTorrent } from '@skep/wire/agent/import.ts'
@@ -14,7 +14,9 @@ import type { Dictionary } from '@skep/wire/bittorrent/file-names.ts'
 import { displayName, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import * as v from 'valibot'
 import { parseMagnetLink, readTorrent, type TorrentSource } from '../../session/sources.ts'
+import { POSIX_RULES, pathsAsInTorrent, sanitizedFilePaths } from '../../storage/fs/names.ts'
 import { bitfieldByteLength, hasBit } from '../../torrent/state/bitfield.ts'
+import { libtorrentPath } from './libtorrent-names.ts'
 import {
   asBytes,
   asCount,
@@ -63,8 +65,13 @@ export function readQbittorrentProfile(path: string): Profile | null {
   const settings = readTextIfExists(join(config, 'qBittorrent.conf'))
   const setting = (name: string): string | null =>
     new RegExp(`^Session\\\\${name}="?(.*?)"?\\r?$`, 'm').exec(settings)?.[1] || null
+  const isVersion5 = Number(/^MigrationVersion=(\d+)/m.exec(settings)?.[1]) >= 8
   const defaultFolder = setting('DefaultSavePath')
-  const folderByCategory = parseCategories(readTextIfExists(join(config, 'categories.json')), defaultFolder)
+  const folderByCategory = parseCategories(
+    readTextIfExists(join(config, 'categories.json')),
+    defaultFolder,
+    isVersion5,
+  )
   const usesDatabase = setting('ResumeDataStorageType') === 'SQLite' || !existsSync(join(data, 'BT_backup'))
   const folders = { defaultFolder, folderByCategory }
   return {
@@ -85,16 +92,25 @@ const CategoriesFile = v.pipe(
   v.record(v.string(), v.object({ save_path: v.optional(v.string(), '') })),
 )
 
-/** Parses categories.json. A category without a path uses its name, below the default directory. */
-export function parseCategories(text: string, defaultFolder: string | null): Profile['folderByCategory'] {
+/**
+ * Parses categories.json. A category without a path uses its name, below the default directory. With
+ * `inheritsFolders`, as in qBittorrent 5, such a subcategory is below the directory of its parent.
+ */
+export function parseCategories(
+  text: string,
+  defaultFolder: string | null,
+  inheritsFolders = false,
+): Profile['folderByCategory'] {
   const parsed = v.safeParse(CategoriesFile, text || '{}')
   if (!parsed.success) throw new ProfileError(`categories.json is damaged: ${parsed.issues[0].message}`)
-  return new Map(
-    Object.entries(parsed.output).map(([name, { save_path: path }]) => [
-      name,
-      isAbsolute(path) ? path : defaultFolder && join(defaultFolder, path || name),
-    ]),
-  )
+  const folders = new Map<string, string | null>()
+  // qBittorrent sorts the names, so a parent comes before its subcategories.
+  for (const [name, { save_path: path }] of Object.entries(parsed.output)) {
+    const parent = inheritsFolders && path === '' && folders.get(dirname(name))
+    const folder = parent ? join(parent, basename(name)) : defaultFolder && join(defaultFolder, path || name)
+    folders.set(name, isAbsolute(path) ? path : folder)
+  }
+  return folders
 }
 
 function listDirectory(directory: string, folders: Folders): Profile['torrents'] {
@@ -229,12 +245,18 @@ function readProgress(resume: Dictionary, contents: Contents | null): Progress {
   if (contents === null) return NO_PROGRESS
   const [paths, priorities] = [asList(resume.get('mapped_files')), asList(resume.get('file_priority'))]
   let nextIndex = 0
-  const files = contents.files.map(({ lengthBytes }) => {
+  const [torrentPaths, ownPaths] = [pathsAsInTorrent(contents), sanitizedFilePaths(contents, POSIX_RULES)]
+  const files = contents.files.map(({ lengthBytes }, file) => {
     const index = nextIndex++
     // libtorrent counts the gap after a file of a v2-only torrent as a pad file.
     if (contents.infoHashV1 === null && lengthBytes % contents.pieceLengthBytes !== 0) nextIndex++
-    const path = asText(paths[index]).replace(/\.!qB$/, '')
-    return { path: path || null, priority: toFilePriority(priorities[index]) }
+    const path =
+      asText(paths[index]).replace(/\.!qB$/, '') ||
+      libtorrentPath(torrentPaths[file]!, resume.get('file-version') !== 1)
+    return {
+      path: path === ownPaths[file]!.join('/') ? null : path,
+      priority: toFilePriority(priorities[index]),
+    }
   })
   return progressOf(contents, files, readPieces(resume, contents), asTime(resume.get('completed_time')))
 }

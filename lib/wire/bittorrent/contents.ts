@@ -29,8 +29,8 @@ export type ContentFile = {
   /** Offset in the byte stream. In v2 it is always aligned to a piece. */
   readonly offsetBytes: number
   /**
-   * True for a padding file (BEP 47): zeros that align the next file. They are never written and, where
-   * possible, not requested.
+   * True for a padding file (BEP 47 or BitComet's): zeros that align the next file. They are never written
+   * and, where possible, not requested.
    */
   readonly padding: boolean
   readonly executable: boolean
@@ -248,7 +248,12 @@ function filesOfList(info: Dictionary, name: string, pathOf: NameDecoder['filePa
       : pathOf(entry, field)
     const file = parseFileEntry(entry, field, path, offsetBytes, null)
     offsetBytes += file.lengthBytes
-    return file
+    // BitComet's padding files are older than BEP 47, and have only their name as a mark.
+    const isBitCometPadding =
+      path.at(-1)!.startsWith('_____padding_file_') &&
+      offsetBytes % Number(info.get('piece length')) === 0 &&
+      !info.has('file tree')
+    return isBitCometPadding ? { ...file, padding: true } : file
   })
 }
 

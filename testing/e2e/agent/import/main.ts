@@ -1,6 +1,7 @@
 // Tests `skep agent import` with profiles that the real qBittorrent and Transmission have written.
 
 import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
 import { cpSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { startFakeTracker } from '@skep/agent/discovery/trackers/sim/tracker.ts'
@@ -10,6 +11,7 @@ import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { nameListParser, print, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type OtherClient, openQbittorrent, openTransmission, waitForFileList } from './clients.ts'
 import {
   FILE_BYTES,
@@ -213,10 +215,45 @@ async function importSeedingLibrary(
   return `${count} torrents seed ${seconds.toFixed(1)} s after the import began, with 0 bytes to hash; a peer downloaded all`
 }
 
+/** Imports a download whose names the client has changed, and that has one of BitComet's padding files. */
+async function importChangedNames({ home, files }: Scene, client: OtherClient): Promise<void> {
+  const piece = Buffer.alloc(PIECE_BYTES).fill('data', 0, 100)
+  const info = {
+    name: 'AC/DC',
+    files: [
+      { path: ['Live / 1992', 'a\\b.bin'], length: 100 },
+      { path: ['_____padding_file_0_'], length: PIECE_BYTES - 100 },
+      { path: [`${'n'.repeat(246)}.bin`], length: PIECE_BYTES },
+    ],
+    'piece length': PIECE_BYTES,
+    pieces: Buffer.concat(Array(2).fill(hash('sha1', piece, 'buffer'))),
+  }
+  const torrent = { name: info.name, hash: hash('sha1', encode(info)), bytes: encode({ info }) }
+  // Each client's names, as qBittorrent 4.5.2 and Transmission 3.00 create them.
+  const [first, padding, second] =
+    client.suffix === '.part'
+      ? ['AC_DC/Live _ 1992/a_b.bin', 'AC_DC/_____padding_file_0_', `AC_DC/${'n'.repeat(246)}.bin`]
+      : ['ACDC/Live  1992/ab.bin', null, `ACDC/${'n'.repeat(240)}.bin`]
+  writeFile(join(files, first), piece.subarray(0, 100))
+  if (padding !== null) writeFile(join(files, padding), piece.subarray(100))
+  writeFile(join(files, second), piece)
+  await client.add(torrent, files)
+  await client.program.stop()
+  const agent = await startAgent({ home: join(home, 'agent'), flags: { 'share-dir': files } })
+  const { torrents, failed } = await importAsJson(agent, client.profile)
+  assert.deepEqual([failed, torrents[0]?.progress], [[], 1])
+  await waitForRow(agent, torrents[0]!.name, 'seeding')
+  await agent.program.stop()
+}
+
 const SCENARIOS: Record<string, (scene: Scene) => Promise<unknown>> = {
   qbittorrent: async (scene) => importMixedLibrary(scene, await openQbittorrent(join(scene.home, 'client'))),
   transmission: async (scene) =>
     importMixedLibrary(scene, await openTransmission(join(scene.home, 'client'))),
+  'qbittorrent-names': async (scene) =>
+    importChangedNames(scene, await openQbittorrent(join(scene.home, 'client'))),
+  'transmission-names': async (scene) =>
+    importChangedNames(scene, await openTransmission(join(scene.home, 'client'))),
   sqlite: (scene) => importSeedingLibrary(scene, 3, 'Session\\ResumeDataStorageType=SQLite'),
   large: (scene) => importSeedingLibrary(scene, LARGE_LIBRARY_TORRENTS),
 }
