@@ -3,7 +3,7 @@
 
 import type { Agent, IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import type { AddressPolicy } from '../../network/address-policy.ts'
 import { describeFetchError, openFollowingRedirects, parseRetryAfterSeconds } from '../../network/fetch.ts'
 import type { RateLimiter } from '../../peer/rate-limit.ts'
@@ -85,6 +85,8 @@ export class WebSeedReader {
   private openResponse: OpenHttpResponse | null = null
   private maxRangeLengthBytes = INITIAL_HTTP_RANGE_BYTES
   private hasTimedOut = false
+  /** True once the URL is taken for that of the only file of a folder torrent. */
+  private isUrlOfFile = false
 
   constructor(options: WebSeedReaderOptions) {
     this.options = options
@@ -164,16 +166,31 @@ export class WebSeedReader {
     // Use a new abort signal for each request, because listeners on the reader's own signal would pile up.
     const signal = AbortSignal.any([this.abortOnClose.signal])
     const { response } = await this.closeIfTimedOut(
-      openFollowingRedirects(webSeedFileUrl(url, contents, fileIndex), {
+      openFollowingRedirects(this.isUrlOfFile ? url : webSeedFileUrl(url, contents, fileIndex), {
         addressPolicy,
         httpAgents,
         headers,
         signal,
       }),
     )
-    const range = responseRangeOf(response, from, size, this.host)
+    const range =
+      this.isUrlOfFile &&
+      response.statusCode === 200 &&
+      response.headers['content-type']?.startsWith('text/html')
+        ? new FileUnavailableError('the file is missing, and the URL is a web page')
+        : responseRangeOf(response, from, size, this.host)
     if (range instanceof Error) {
       response.destroy()
+      // For a folder with one file, BEP 19 appends the path, but libtorrent requests the URL as it is.
+      if (
+        range instanceof FileUnavailableError &&
+        contents.folder &&
+        sizeOf(contents).filesCount === 1 &&
+        !url.endsWith('/')
+      ) {
+        this.isUrlOfFile = !this.isUrlOfFile
+        if (this.isUrlOfFile) return await this.requestRange(fileIndex, from, minEnd)
+      }
       throw range
     }
     const isPartialContent = response.statusCode === 206

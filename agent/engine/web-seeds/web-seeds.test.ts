@@ -23,11 +23,13 @@ const TEST_FILE_PATHS = [['one & only'], ['sub', 'zwölf.bin'], ['last']]
 const TEST_FILE_CONTENTS = [400_000, 100, 1_200_000].map((length, i) => new Random(i).bytes(length))
 const TORRENT_BYTES = Buffer.concat(TEST_FILE_CONTENTS)
 
-function buildTestTorrent(): Contents {
+function buildTestTorrent(fileCount = TEST_FILE_PATHS.length): Contents {
+  const fileContents = TEST_FILE_CONTENTS.slice(0, fileCount)
+  const bytes = Buffer.concat(fileContents)
   const pieces: Uint8Array[] = []
-  for (let at = 0; at < TORRENT_BYTES.length; at += PIECE_BYTES)
-    pieces.push(hash('sha1', TORRENT_BYTES.subarray(at, at + PIECE_BYTES)))
-  const files = TEST_FILE_CONTENTS.map(({ length }, i) => ({ length, path: TEST_FILE_PATHS[i]! }))
+  for (let at = 0; at < bytes.length; at += PIECE_BYTES)
+    pieces.push(hash('sha1', bytes.subarray(at, at + PIECE_BYTES)))
+  const files = fileContents.map(({ length }, i) => ({ length, path: TEST_FILE_PATHS[i]! }))
   const read = readContents(
     encode({ files, name: 'album', 'piece length': PIECE_BYTES, pieces: Buffer.concat(pieces) }),
     hash,
@@ -68,6 +70,7 @@ async function startDownload(
   urls: readonly string[],
   allowedUrls = urls,
   filePriorities: number[] | null = null,
+  torrent = buildTestTorrent(),
 ): Promise<Download> {
   const folder = await mkdtemp(join(tmpdir(), 'skep-web-seeds-'))
   const disk = new SharedDiskResources({ bufferMemoryBytes: 4 * 1024 * 1024 })
@@ -77,7 +80,6 @@ async function startDownload(
     await disk.close()
     await rm(folder, { recursive: true })
   })
-  const torrent = buildTestTorrent()
   const { promise, resolve } = Promise.withResolvers<void>()
   const run = await peers.openTorrent({
     infoHashes: [torrent.infoHashV1!],
@@ -271,4 +273,24 @@ test('the download continues when a server returns a shorter range than requeste
     serveWithRanges(request, response)
   })
   await assertDownloaded(await startDownload(t, [url]))
+})
+
+for (const [form, suffix] of [
+  ['the parent directory (BEP 19)', ''],
+  ['the file, as libtorrent 2.1.1 reads it', '/album/one%20%26%20only'],
+])
+  test(`downloads a folder with one file from a URL that names ${form}`, async (t) => {
+    const urls = [(await startHttpServer(t, '127.0.0.1', serveWithRanges)) + suffix]
+    const { complete, folder } = await startDownload(t, urls, urls, null, buildTestTorrent(1))
+    await complete
+    assert.ok((await readFile(join(folder, 'album/one & only'))).equals(TEST_FILE_CONTENTS[0]!))
+  })
+
+test('does not take a directory listing for the missing only file of a folder', async (t) => {
+  const url = await startHttpServer(t, '127.0.0.1', (request, response) =>
+    response.writeHead(request.url === '/pub' ? 200 : 404, { 'content-type': 'text/html' }).end('<html>'),
+  )
+  const { run } = await startDownload(t, [url], [url], null, buildTestTorrent(1))
+  await waitForState(run, () => run.webSeeds!.statusRows[0]!.failedFilesCount > 0)
+  assert.match(run.webSeeds!.statusRows[0]!.failedFiles[0]!.problem, /the file is missing/)
 })
