@@ -209,7 +209,12 @@ function announceUdp(
       else {
         const { intervalSeconds, seeders, leechers, peers } = outcome.response
         const isConfigured = context.addressPolicy.isAllowlisted(hostPortOf(params.url)!)
-        const returnedPeerCount = deliverPeers({ ...params, isConfigured }, peers, outcome.from.address)
+        const returnedPeerCount = deliverPeers(
+          { ...params, isConfigured },
+          peers,
+          outcome.from.address,
+          seeders + leechers,
+        )
         resolve({
           kind: 'success',
           intervalSeconds,
@@ -295,7 +300,7 @@ async function announceHttp(
   })
 }
 
-type HttpReplyContext = Pick<AnnounceParams, 'event' | 'onPeers'> & {
+type HttpReplyContext = Pick<AnnounceParams, 'event' | 'port' | 'onPeers'> & {
   /** The `ADDRESS:PORT` of the tracker that responded. */
   readonly trackerEndpoint: string
   /** True if the user has specified this tracker. */
@@ -327,32 +332,38 @@ export function interpretHttpResponse(
   if (status !== 200) return { kind: 'refused', reason: `HTTP status ${status}`, retryAfterSeconds }
   if (reply.kind === 'malformed')
     return { kind: 'refused', reason: `invalid tracker response: ${reply.reason}`, retryAfterSeconds: null }
+  const { complete: seeders = 0, incomplete: leechers = 0 } = reply
   if (reply.trackerId !== undefined) params.onTrackerId(reply.trackerId)
   return {
     kind: 'success',
     intervalSeconds: reply.intervalSeconds,
     warning: sanitizeForDisplay(reply.warning ?? ''),
     minIntervalSeconds: reply.minIntervalSeconds ?? null,
-    seeders: reply.complete ?? 0,
-    leechers: reply.incomplete ?? 0,
+    seeders,
+    leechers,
     returnedPeerCount:
-      deliverPeers(params, reply.peers, serverAddress) + params.resolvePeerHostNames(reply.peers),
+      deliverPeers(params, reply.peers, serverAddress, seeders + leechers) +
+      params.resolvePeerHostNames(reply.peers),
     trackerEndpoint: params.trackerEndpoint,
   }
 }
 
-/** Passes the tracker's peers that the address policy allows to `onPeers`, and returns their number. */
+/**
+ * Passes the tracker's peers that the address policy allows to `onPeers`, and returns their number.
+ * opentracker and bittorrent-tracker also list the announcing peer, which must not count as a peer found.
+ */
 function deliverPeers(
-  params: Pick<HttpReplyContext, 'event' | 'onPeers' | 'isConfigured'>,
+  params: Pick<HttpReplyContext, 'event' | 'port' | 'onPeers' | 'isConfigured'>,
   peers: readonly Peer[],
   from: string,
+  swarmSize: number,
 ): number {
   const usable = peers.filter(
     ({ address, port }) => port > 0 && maySourceAdvertisePeer(from, address, params.isConfigured),
   )
   if (usable.length > 0 && params.event !== 'stopped')
     params.onPeers(usable.map(({ address, port }) => ({ address, port })))
-  return usable.length
+  return swarmSize === 1 && usable.every(({ port }) => port === params.port) ? 0 : usable.length
 }
 
 /** Sanitizes untrusted text for display: removes control characters and truncates it. */

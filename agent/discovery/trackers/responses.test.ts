@@ -8,8 +8,10 @@ import { type TestContext, test } from 'node:test'
 import { deflateSync } from 'node:zlib'
 import { encode, latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
-import { decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { decodeScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
+import { decodeRequest, decodeUdpResponse, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { newAddressPolicy } from '../../network/address-policy.ts'
+import { interpretHttpResponse } from './announce.ts'
 import { PeerHostNameResolver } from './peer-names.ts'
 import { openTrackers } from './trackers.ts'
 
@@ -69,7 +71,8 @@ for (const [name, response] of Object.entries({
     )
   })
 
-test('a UDP response that ends with a truncated peer yields the complete peers before it', async (t) => {
+/** Starts a UDP tracker that passes its announce responses through `alter`. Returns its URL. */
+async function startUdpTracker(alter: (response: Uint8Array) => Uint8Array): Promise<string> {
   const socket = createSocket('udp4').unref()
   socket.on('message', (bytes, { port }) => {
     const { kind, transactionId } = decodeRequest(bytes) as { kind: string; transactionId: number }
@@ -79,11 +82,50 @@ test('a UDP response that ends with a truncated peer yields the complete peers b
         : { kind: 'announce', transactionId, intervalSeconds: 60, leechers: 0, seeders: 1, peers: [PEER] },
       4,
     )
-    socket.send([response, Buffer.from('\n')], port, '127.0.0.1')
+    socket.send(kind === 'connect' ? response : alter(response), port, '127.0.0.1')
   })
   await once(socket.bind(0, '127.0.0.1'), 'listening')
-  assert.deepEqual(await announceAndGetPeers(t, `udp://127.0.0.1:${socket.address().port}/announce`), [PEER])
-  t.after(() => socket.close())
+  return `udp://127.0.0.1:${socket.address().port}/announce`
+}
+
+test('a UDP response that ends with a truncated peer yields the complete peers before it', async (t) => {
+  const url = await startUdpTracker((response) => Buffer.concat([response, Buffer.from('\n')]))
+  assert.deepEqual(await announceAndGetPeers(t, url), [PEER])
+})
+
+test('the bare 8-byte header of opentracker (git 110868e) for an unlisted torrent is a refusal', async (t) => {
+  const url = await startUdpTracker((response) => response.subarray(0, 8))
+  await assert.rejects(announceAndGetPeers(t, url), /refused the torrent/)
+})
+
+test('the announcing peer, which opentracker (git 110868e) lists, does not count as a peer found', () => {
+  const countPeers = (port: number, incomplete: number) => {
+    const bytes = encode({ interval: 60, incomplete, peers: [{ ip: PEER.address, port: PEER.port }] })
+    const outcome = interpretHttpResponse(
+      { status: 200, retryAfterSeconds: null, bytes, serverAddress: PEER.address },
+      { event: '', port, trackerEndpoint: '', onPeers() {}, onTrackerId() {}, resolvePeerHostNames: () => 0 },
+    )
+    return outcome.kind === 'success' && outcome.returnedPeerCount
+  }
+  assert.deepEqual([countPeers(PEER.port, 1), countPeers(PEER.port, 2), countPeers(7002, 1)], [0, 1, 1])
+})
+
+test('reads the IPv4 peers that bittorrent-tracker 11.2.3 returns over IPv6', () => {
+  const response = {
+    kind: 'announce',
+    transactionId: 1,
+    intervalSeconds: 60,
+    leechers: 0,
+    seeders: 4,
+    peers: Array(4).fill(PEER),
+  } as const
+  assert.deepEqual(decodeUdpResponse(encodeUdpResponse(response, 4), 6, true), response)
+})
+
+test('reads the scrape keys that bittorrent-tracker 11.2.3 encodes as UTF-8', () => {
+  const infoHash = Buffer.alloc(20, 0xe9)
+  const reply = decodeScrapeReply(Buffer.from(`d5:filesd40:${latin1(infoHash)}d8:completei3eeee`))
+  assert.equal(reply.kind === 'scrape' && reply.files.get(infoHash.toHex())?.complete, 3)
 })
 
 test('peer host names from a public tracker cannot yield private addresses or queue unlimited DNS lookups', async () => {

@@ -233,7 +233,12 @@ function scrapeReplyOf(bytes: Uint8Array, strict: boolean): ScrapeReply | Failur
   const files = members.get('files')
   if (!(files instanceof Map)) return malformedReply('"files" is missing or is not a dictionary')
   const counts = new Map<string, ScrapeCounts>()
-  for (const [hash, file] of files as ResponseDictionary) {
+  for (const [key, file] of files as ResponseDictionary) {
+    // bittorrent-tracker 11 encodes each byte of the info-hash as a UTF-8 character.
+    const hash =
+      strict || key.length === 20
+        ? key
+        : new TextDecoder().decode(Uint8Array.from(key, (c) => c.charCodeAt(0)))
     if (hash.length !== 20 || !(file instanceof Map)) {
       if (strict)
         return malformedReply('"files" has an entry that is not a dictionary under a 20-byte info-hash')

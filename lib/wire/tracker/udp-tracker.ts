@@ -317,8 +317,13 @@ export function decodeUdpResponse(
       if (bytes.length < CONNECT_BYTES) return decodeFailure('too short')
       return { kind: 'connect', transactionId, connectionId: view.getBigUint64(8) }
     case ANNOUNCE: {
+      // opentracker refuses a torrent that is not on its list with only the header.
+      if (lenient && bytes.length === 8)
+        return { kind: 'error', transactionId, message: 'the tracker refused the torrent without a reason' }
       if (bytes.length < ANNOUNCE_RESPONSE_BYTES) return decodeFailure('too short')
       const list = bytes.subarray(ANNOUNCE_RESPONSE_BYTES)
+      // bittorrent-tracker 11 returns IPv4 peers over IPv6. Only some lengths reveal that.
+      if (lenient && list.length % 6 === 0 && list.length % 18 !== 0) family = 4
       const peers = decodePeers(lenient ? trimPartialPeer(list, family) : list, family)
       if (peers === null) return decodeFailure('bad length')
       return {

@@ -77,6 +77,7 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
     ]
     const listening = {
       event: '' as const,
+      port: 6881,
       trackerEndpoint: '',
       onPeers: () => {},
       onTrackerId: () => {},
