@@ -2,9 +2,8 @@
 # libtorrent 2.1.1 (PyPI): a DHT bootstrap node is never added to the routing table.
 #
 # Expected: a node in dht_bootstrap_nodes that responds is added to the routing table, as in other DHT implementations.
-# Seen (2026-12-22): it is never added. In a network of two nodes, the second one has an empty routing table, so it neither looks
-# up nor announces torrents, without an error or an alert. add_dht_node() adds the same node at once. A private DHT needs a
-# third node or that call.
+# Seen (2026-12-28): it is never added, so in a network of two nodes the second one reports 0 DHT nodes. It still announces its
+# torrents to the bootstrap node, so the count does not show whether the DHT works. add_dht_node() adds the same node at once.
 set -euo pipefail
 command -v python3 >/dev/null || { echo "cannot run: python3 is not installed"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
@@ -24,6 +23,7 @@ def node(bootstrap):
             "enable_dht": True,
             "dht_bootstrap_nodes": bootstrap,
             "dht_restrict_routing_ips": False,
+            "alert_mask": lt.alert_category.dht,
             "enable_lsd": False,
             "enable_upnp": False,
             "enable_natpmp": False,
@@ -43,15 +43,28 @@ time.sleep(1)
 place = ("127.0.0.1", way.listen_port())
 by_setting = node(f"{place[0]}:{place[1]}")
 seen = known(by_setting)
+params = lt.parse_magnet_uri("magnet:?xt=urn:btih:" + "ab" * 20)
+params.save_path = "."
+params.flags &= ~(lt.torrent_flags.auto_managed | lt.torrent_flags.paused)
+torrent = by_setting.add_torrent(params)
+announced = False
+for _ in range(10):
+    torrent.force_dht_announce()
+    time.sleep(1)
+    announced = any(isinstance(alert, lt.dht_announce_alert) for alert in way.pop_alerts())
+    if announced:
+        break
+seen = max(seen, by_setting.status().dht_nodes)
 by_call = node("")
 time.sleep(1)
 by_call.add_dht_node(place)
 told = known(by_call)
 print("nodes known by dht_bootstrap_nodes:", seen)
 print("nodes known by add_dht_node:       ", told)
-as_described = seen == 0 and told > 0
+print("the bootstrap node got an announce:", announced)
+as_described = seen == 0 and told > 0 and announced
 if not as_described:
-    print("changed: the bootstrap node is now in the routing table, or the added node is not")
+    print("changed: the bootstrap node is now in the routing table or gets no announce, or the added node is not in the table")
 sys.exit(0 if as_described else 1)
 PY
 PYTHONPATH=packages python3 -W ignore look.py
