@@ -7,6 +7,7 @@ import { type Column, fixedWidthTable } from '@skep/runtime/terminal/table.ts'
 import type {
   AgentRow,
   Details,
+  DhtRow,
   ListResult,
   LogRow,
   PeerRow,
@@ -87,7 +88,7 @@ export function formatProgressLine(torrent: TorrentStatus): string {
 /** Returns the detailed, multi-line description of a torrent. */
 export function formatTorrentDetails(
   torrent: TorrentRow,
-  { files, peers, trackers, pieces, log, webSeeds }: Details,
+  { files, peers, trackers, pieces, log, webSeeds, dht }: Details,
 ): string {
   const { infoHash, folder, downloadedBytes, uploadedBytes, seeders, leechers } = torrent
   const swarm =
@@ -116,6 +117,7 @@ export function formatTorrentDetails(
         `  tracker ${tier + 1}  ${sanitizeForTerminal(url)}  ${problem === null ? state : `${state}: ${sanitizeForTerminal(problem)}`}` +
         `${lastEndpoint === null ? '' : `, response from ${lastEndpoint}`}`,
     ),
+    ...(dht ? [`  DHT  ${formatDhtStatus(dht)}`] : []),
     ...(webSeeds ?? []).flatMap(formatWebSeedLines),
     ...(files ?? []).map(
       ({ file, path, sizeBytes, progress, priority, savedAs }) =>
@@ -127,6 +129,11 @@ export function formatTorrentDetails(
     ...(log ?? []).map(formatLogLine),
   ].join('\n')
 }
+
+const formatDhtStatus = (dht: DhtRow): string =>
+  dht.state === 'idle'
+    ? `announced to ${formatCount(dht.announcedNodes, 'node')}, next lookup in ${formatRoughDuration((dht.nextAt - Date.now()) / 1000)}`
+    : dht.state
 
 function formatPlacementLines({ path, finalFolder, category, queuePosition, forced }: TorrentRow): string[] {
   return [

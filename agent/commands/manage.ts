@@ -95,7 +95,7 @@ export const MANAGE_COMMANDS: readonly AgentSubcommand[] = [
   },
   {
     name: 'reannounce',
-    summary: 'Announce torrents to their trackers now.',
+    summary: 'Announce torrents to their trackers and the DHT now.',
     args: [TORRENTS_ARGUMENT],
     run: runReannounceCommand,
   },
@@ -299,7 +299,9 @@ async function runReannounceCommand(context: CommandContext, ...args: string[]):
       : await context.client.request({ command: 'reannounce', torrents: selected })
   const leftOut = selected.length - torrents.length
   if (leftOut > 0)
-    context.printToStderr(`left out ${formatCount(leftOut, 'torrent')}: not running, or without trackers`)
+    context.printToStderr(
+      `left out ${formatCount(leftOut, 'torrent')}: not running, or without trackers and the DHT`,
+    )
   printSanitized(context, torrents, [`announcing: ${formatCount(torrents.length, 'torrent')}`])
   return leftOut > 0 && torrents.length === 0 ? FAILURE : OK
 }

@@ -21,7 +21,7 @@ export const READ_ONLY_SUBCOMMANDS: readonly AgentSubcommand[] = [
   },
   {
     name: 'show',
-    summary: 'Show the files, peers and trackers of a torrent.',
+    summary: 'Show the files, peers, trackers and DHT status of a torrent.',
     args: [['<torrent>', 'info-hash, info-hash prefix or name']],
     run: runShowCommand,
   },

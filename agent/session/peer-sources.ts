@@ -2,6 +2,7 @@
 // agent/torrent/state/private-sources.ts decides which sources are allowed. Stopping does not wait for the
 // `stopped` announces.
 
+import type { DhtRow } from '@skep/wire/agent/control.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { DhtSubscription } from '../discovery/dht/dht.ts'
@@ -46,6 +47,14 @@ export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): 
   }
 }
 
+/** True if the torrent lacks its metadata, or lacks pieces that no peer is sending. */
+export const needsPeers = (run: TorrentRun | null): boolean =>
+  run === null ||
+  !(
+    run.torrent.hasAllWantedPieces ||
+    run.torrent.peers.values().some((peer) => peer.amInterested && !peer.peerChoking && !peer.isSnubbed)
+  )
+
 /**
  * Returns the connected peers to save for the next start. Private torrents save none, because their peers
  * must come from the tracker (BEP 27).
@@ -64,6 +73,7 @@ type PeerDiscoveryOptions = Pick<
 > & {
   readonly record: TorrentRecord
   readonly isPrivate: boolean
+  readonly needsPeers: () => boolean
   readonly onPeers: (source: PeerDiscoverySource, peers: readonly Candidate[]) => void
   /** Called when a tracker's status changes. */
   readonly onTrackerStatusChange: () => void
@@ -73,7 +83,8 @@ export type PeerDiscovery = {
   readonly infoHashes: readonly Uint8Array[]
   readonly isPrivate: boolean
   trackerStatuses(withWholeUrls?: boolean): readonly TrackerStatus[]
-  /** Announces to the trackers at once. Returns false if the torrent is stopped or has no tracker. */
+  dhtStatus?(): DhtRow | undefined
+  /** Announces to the trackers and the DHT. Returns false if the torrent is stopped or uses neither. */
   announceNow(): boolean
   /** Announces that the download has just completed. */
   completed(): void
@@ -175,6 +186,7 @@ export function startPeerDiscovery(context: SessionContext, options: PeerDiscove
           return peerManager.listenPort
         },
         trackersFail: announced.needsOtherPeerSources(),
+        needsPeers: options.needsPeers,
         onPeers: (peers) => onPeers('dht', peers),
       }),
     )
@@ -196,9 +208,11 @@ export function startPeerDiscovery(context: SessionContext, options: PeerDiscove
     infoHashes,
     isPrivate,
     trackerStatuses: (withWholeUrls) => announced.listTrackerStatuses(withWholeUrls),
+    dhtStatus: () => dhtSubscriptions[0]?.status(context.now()),
     announceNow() {
       announced.announceNow()
-      return announced.listTrackerStatuses().length > 0
+      const lookups = dhtSubscriptions.filter((subscription) => subscription.lookUpNow())
+      return lookups.length + announced.listTrackerStatuses().length > 0
     },
     completed: () => announced.completed(),
     updateTrackers(now) {

@@ -23,6 +23,7 @@ import type { SessionContext } from './context.ts'
 import {
   addDhtNodes,
   announceStatsOf,
+  needsPeers,
   type PeerDiscovery,
   recentPeersOf,
   startPeerDiscovery,
@@ -896,6 +897,7 @@ export class TorrentHandle {
       completed: this.needsCompletedAnnounce,
       onCompletedAcknowledged: () => this.updateRecordOrLogError({ completedEvent: 'done' }),
       stats: () => announceStatsOf(this.runningTorrent, this.metadataDownload?.connections.size ?? 0),
+      needsPeers: () => needsPeers(this.runningTorrent),
       onPeers: (source, peers) => this.addCandidatePeers(source, peers),
       onTrackerStatusChange: () => {
         this.cachedStatusRow = null
@@ -908,7 +910,7 @@ export class TorrentHandle {
     return this.peerDiscovery?.trackerStatuses(withWholeUrls) ?? []
   }
 
-  /** Announces to the trackers at once. Returns false if the torrent is not running or has no tracker. */
+  /** Announces to the trackers and the DHT. Returns false if the torrent is not running or uses neither. */
   announceNow(): boolean {
     return this.peerDiscovery?.announceNow() ?? false
   }
@@ -1030,8 +1032,9 @@ export class TorrentHandle {
       ...(isRequested('peers') && { peers: runningTorrent === null ? [] : peerRows(runningTorrent, record) }),
       ...(isRequested('trackers') && {
         trackers: trackerRows(this.trackerStatuses(), this.context.now()),
+        webSeeds: runningTorrent?.webSeeds?.statusRows ?? [],
+        dht: this.peerDiscovery?.dhtStatus?.() ?? null,
       }),
-      ...(isRequested('trackers') && { webSeeds: runningTorrent?.webSeeds?.statusRows ?? [] }),
       ...(isRequested('info') &&
         contents !== null && {
           info: {

@@ -156,11 +156,10 @@ function countEach(states: readonly string[], values: readonly string[]): Counts
 }
 
 function countDhtRejections({ dht }: MetricSources): Counts {
-  const status = dht?.getStatus()
   return Object.fromEntries(
     DHT_REJECT_COUNTER_LABELS.map(([counter, reason]) => [
       reason,
-      (status?.[4]?.counters[counter] ?? 0) + (status?.[6]?.counters[counter] ?? 0),
+      dht?.nodes.reduce((sum, { node }) => sum + node.counters[counter], 0) ?? 0,
     ]),
   )
 }

@@ -8,7 +8,9 @@ import { on, once } from 'node:events'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { decodeDht, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
+import { formatTorrentDetails } from '../commands/format.ts'
 import { Dht } from '../discovery/dht/dht.ts'
 import { startFakeTracker } from '../discovery/trackers/sim/tracker.ts'
 import { DIRECT_NETWORK } from '../network/network.ts'
@@ -108,4 +110,46 @@ test('a seeder whose tracker returns no peers falls back to the DHT', async (t) 
     assert.equal(Buffer.from(message.query.target).toString('hex'), infoHash)
     break
   }
+})
+
+test('a magnet link that finds only itself keeps looking; reannounce starts a lookup, and show reports it', async (t) => {
+  const bootstrapNode = createSocket('udp4').bind(0, LOOPBACK_ADDRESS)
+  t.after(() => bootstrapNode.close())
+  await once(bootstrapNode, 'listening')
+  const baseDir = await makeTempDir(t)
+  const { client, listenPort } = await startTestAgent(baseDir, {
+    dht: 'fallback',
+    dhtBootstrap: [`${LOOPBACK_ADDRESS}:${bootstrapNode.address().port}`],
+  })
+  const id = randomBytes(20)
+  const announced: string[] = []
+  bootstrapNode.on('message', (bytes, from) => {
+    const message = decodeDht(bytes)
+    if (message?.kind !== 'query') return
+    const response = { id, token: id, peers: [{ address: LOOPBACK_ADDRESS, port: listenPort }] }
+    bootstrapNode.send(encodeDhtResponse(message.transaction, response, from), from.port, from.address)
+    if (message.query.method === 'announce_peer') announced.push(message.query.target.toHex())
+  })
+  const waitForAnnounces = async (torrent: string, count: number) => {
+    for (; ; await sleep(20)) {
+      const details = await client.request({ command: 'show', torrent, parts: ['trackers'] })
+      if (announced.filter((hash) => hash === torrent).length >= count && details.dht?.state === 'idle')
+        return details
+    }
+  }
+  const magnet = `magnet:?xt=urn:btih:${id.toHex()}`
+  await client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+  const path = join(baseDir, 'files', 'one')
+  await writeFile(path, 'one')
+  const { infoHash } = await client.request({ command: 'publish', path, version: 'v1' })
+  const text = formatTorrentDetails(
+    await waitForTorrent(client, isSeeding),
+    await waitForAnnounces(infoHash, 1),
+  )
+  assert.match(text, /DHT {2}announced to 1 node, next lookup in 1\dm/)
+  assert.deepEqual(await client.request({ command: 'reannounce', torrents: [infoHash] }), {
+    torrents: [infoHash],
+  })
+  await waitForAnnounces(infoHash, 2)
+  await waitForAnnounces(id.toHex(), 2)
 })

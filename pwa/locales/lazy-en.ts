@@ -306,6 +306,13 @@ export const lazyEn = {
   moveToCategory: "Move the files to the category's folder",
   network: 'Network',
   port: 'Listen port',
+  dhtStates: {
+    off: 'Off',
+    standby: 'Not used while the trackers work',
+    bootstrapping: 'No node has responded yet',
+    searching: 'Looking for peers',
+  },
+  dhtAnnounced: (n: number) => `Announced to ${n} ${n === 1 ? 'node' : 'nodes'}`,
   dhtModes: { on: 'On', fallback: 'Only if trackers fail', off: 'Off' },
   encryption: 'Encryption',
   encryptionModes: { allow: 'Allow', prefer: 'Prefer', require: 'Require' },

@@ -310,6 +310,13 @@ export const lazyEs: LazyMessages = {
   moveToCategory: 'Mover los archivos a la carpeta de la categoría',
   network: 'Red',
   port: 'Puerto de escucha',
+  dhtStates: {
+    off: 'Desactivada',
+    standby: 'Sin usar mientras funcionen los trackers',
+    bootstrapping: 'Aún no ha respondido ningún nodo',
+    searching: 'Buscando pares',
+  },
+  dhtAnnounced: (n) => `Anunciado a ${n} ${n === 1 ? 'nodo' : 'nodos'}`,
   dhtModes: { on: 'Activada', fallback: 'Solo si fallan los trackers', off: 'Desactivada' },
   encryption: 'Cifrado',
   encryptionModes: { allow: 'Permitir', prefer: 'Preferir', require: 'Exigir' },

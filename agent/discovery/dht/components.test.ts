@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Lookup } from './lookup.ts'
-import { commonPrefixBits, deriveBep42NodeId, isValidNodeId } from './node-id.ts'
+import { Lookup, type LookupCandidate } from './lookup.ts'
+import { commonPrefixBits, deriveBep42NodeId, hostKeyOf, isValidNodeId } from './node-id.ts'
 import { decodeSavedState, encodeSavedState } from './persistence.ts'
-import { QueryRateLimiter } from './rate-limit.ts'
+import { INCOMING_QUERY_LIMITS, QueryRateLimiter } from './rate-limit.ts'
 import { DhtLookupSchedule } from './schedule.ts'
 import { PeerStore } from './store.ts'
 import { RoutingTable } from './table.ts'
@@ -86,17 +86,23 @@ test('a lookup skips unresponsive nodes and reaches the eight closest responsive
   const lookup = new Lookup(target, nodes, [])
   const dead = new Set([0, 1, 2, 3, 4, 5])
   const responded: number[] = []
-  for (let now = 0; !lookup.isDone(now); now += 1000)
+  const unanswered: LookupCandidate[] = []
+  for (let now = 0; now <= 5000; now += 1000)
     for (
       let queried = lookup.takeNextNodeToQuery(now);
       queried !== null;
       queried = lookup.takeNextNodeToQuery(now)
     ) {
       const i = queried.id![0]!
-      if (dead.has(i)) continue
-      responded.push(i)
-      lookup.recordResponse(queried, queried.id!, [], null)
+      if (dead.has(i)) unanswered.push(queried)
+      else {
+        responded.push(i)
+        lookup.recordResponse(queried, queried.id!, [], null)
+      }
     }
+  assert.ok(!lookup.isDone(5000), 'closer nodes may still respond')
+  for (const candidate of unanswered) lookup.recordTimeout(candidate)
+  assert.ok(lookup.isDone(6000))
   assert.deepEqual(responded, [6, 7, 8, 9, 10, 11, 12, 13])
 })
 
@@ -146,13 +152,14 @@ test('announced peers expire, and one address cannot evict the others', () => {
 })
 
 test('rate-limits a flooding address and still serves other addresses', () => {
-  const rate = new QueryRateLimiter(5)
+  const rate = new QueryRateLimiter(INCOMING_QUERY_LIMITS, 5)
   let allowed = 0
   for (let i = 0; i < 500; i++) if (rate.tryAdmitQuery('198.51.100.9', 1)) allowed++
   assert.equal(allowed, 100)
   assert.ok(rate.tryAdmitQuery('192.0.2.1', 2))
   assert.ok(rate.tryAdmitQuery('198.51.100.9', 10_001))
-  for (let i = 0; i < 500; i++) if (rate.tryAdmitQuery(`2001:db8::${i.toString(16)}`, 10_002)) allowed++
+  for (let i = 0; i < 500; i++)
+    if (rate.tryAdmitQuery(hostKeyOf(`2001:db8::${i.toString(16)}`), 10_002)) allowed++
   assert.equal(allowed, 200, 'all addresses of a /64 share one limit')
 })
 
@@ -170,20 +177,40 @@ test('saved DHT state restores the node ID and known nodes, and malformed state 
 })
 
 test('in fallback mode a torrent is looked up only while its trackers fail; in mode on, always', () => {
-  const torrent = { infoHash: new Uint8Array(20), port: 1, onPeers: () => {} }
+  const torrent = { infoHash: new Uint8Array(20), port: 1, needsPeers: () => false, onPeers: () => {} }
   const schedule = new DhtLookupSchedule('fallback')
   const open = schedule.add({ ...torrent, trackersFail: false })
   assert.equal(schedule.takeNextDueTorrent(0), null)
   open.trackersFail = true
   assert.equal(schedule.takeNextDueTorrent(0), open)
   assert.equal(schedule.takeNextDueTorrent(0), null, 'one search at a time')
-  schedule.onLookupEnd(open, 0, 0, 0.5)
+  schedule.onLookupEnd(open, 0, 0, 0)
   assert.equal(schedule.takeNextDueTorrent(1999), null)
-  assert.equal(schedule.takeNextDueTorrent(2000), open, 'a lookup without peers is retried soon')
-  schedule.onLookupEnd(open, 3, 2000, 0.5)
+  assert.equal(schedule.takeNextDueTorrent(2000), open, 'an announce that no node accepted is retried soon')
+  schedule.onLookupEnd(open, 3, 2000, 0)
   assert.equal(schedule.takeNextDueTorrent(14 * MINUTE_MS), null)
   assert.equal(schedule.takeNextDueTorrent(60 * MINUTE_MS), open)
   const always = new DhtLookupSchedule('on')
   const shared = always.add({ ...torrent, trackersFail: false })
   assert.equal(always.takeNextDueTorrent(0), shared)
+})
+
+test('a download that loses its peers is looked up at once, and then with a backoff of up to a minute', () => {
+  let needsPeers = false
+  const schedule = new DhtLookupSchedule('on')
+  const torrent = schedule.add({
+    infoHash: new Uint8Array(20),
+    port: 1,
+    trackersFail: true,
+    needsPeers: () => needsPeers,
+    onPeers: () => {},
+  })
+  const lookupSeconds: number[] = []
+  for (let second = 0; second < 500; second++) {
+    needsPeers = second >= 300
+    if (schedule.takeNextDueTorrent(second * 1000) === null) continue
+    lookupSeconds.push(second)
+    schedule.onLookupEnd(torrent, 8, second * 1000, 0)
+  }
+  assert.deepEqual(lookupSeconds, [0, 300, 304, 312, 328, 360, 420, 480])
 })

@@ -37,7 +37,7 @@ for (const [host, bracketed] of [
       openTestDht(t, host, [`${bracketed}:${bootstrapNode.port}`]),
     ]
     const found = Promise.withResolvers<unknown>()
-    const torrent = { infoHash: randomBytes(20), trackersFail: false }
+    const torrent = { infoHash: randomBytes(20), trackersFail: false, needsPeers: () => true }
     one.subscribe({ ...torrent, port: 7000, onPeers: () => {} })
     // Pick the other node's peer by its port, because the results may also include the searcher's own
     // announce.

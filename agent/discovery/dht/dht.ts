@@ -3,12 +3,19 @@
 
 import { randomBytes } from 'node:crypto'
 import { isIP } from 'node:net'
+import type { DhtRow } from '@skep/wire/agent/control.ts'
 import { type Endpoint, encodeQuery, type Family } from '@skep/wire/bittorrent/dht.ts'
 import type { Network } from '../../network/network.ts'
 import type { UdpPort } from '../../network/udp-port.ts'
 import { DhtProtocolNode } from './node.ts'
 import { decodeSavedState, encodeSavedState, MAX_SAVED_NODES } from './persistence.ts'
-import { DhtLookupSchedule, type DhtMode, type DhtTorrent, type ScheduledTorrent } from './schedule.ts'
+import {
+  DhtLookupSchedule,
+  type DhtMode,
+  type DhtTorrent,
+  nextLookupAtMs,
+  type ScheduledTorrent,
+} from './schedule.ts'
 
 /** Default bootstrap nodes of the public DHT. */
 export const DEFAULT_BOOTSTRAP_NODES: readonly string[] = [
@@ -40,23 +47,18 @@ export type DhtOptions = {
 /** Handle for a torrent that is periodically looked up and announced. */
 export type DhtSubscription = {
   trackersFail(failing: boolean): void
+  /** Starts a lookup as soon as possible. Returns false if the mode keeps the torrent off the DHT. */
+  lookUpNow(): boolean
+  /** Returns the torrent's DHT status. `unixNowMs` is the base of its times. */
+  status(unixNowMs: number): DhtRow
   stop(): void
-}
-
-type DhtNodeStatus = ReturnType<DhtProtocolNode['getStatus']> & {
-  readonly counters: Readonly<DhtProtocolNode['counters']>
-}
-export type DhtStatus = {
-  readonly torrentCount: number
-  readonly 4: DhtNodeStatus | null
-  readonly 6: DhtNodeStatus | null
 }
 
 type AddressFamilyNode = { readonly family: Family; readonly node: DhtProtocolNode }
 
 export class Dht {
   private readonly options: DhtOptions
-  private readonly nodes: readonly AddressFamilyNode[]
+  readonly nodes: readonly AddressFamilyNode[]
   private readonly lookupSchedule: DhtLookupSchedule
   private tickTimer: NodeJS.Timeout | undefined
   private nextBootstrapAtMs = 0
@@ -90,13 +92,20 @@ export class Dht {
       if (this.isEnabled) this.receive(Buffer.from(bytes), { address, port })
       return true
     })
-    this.stopWatchingNetwork = options.network.onChange(() => {
-      this.nextBootstrapAtMs = 0
-      this.bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS
-      this.lookupSchedule.markAllDue()
-      this.scheduleImmediateTick()
-    })
+    this.stopWatchingNetwork = options.network.onChange(() => this.retryNow())
     this.tick()
+  }
+
+  /** Ends the backoff of the bootstrap and of the given torrents, by default all. */
+  private retryNow(torrents?: ScheduledTorrent[]): void {
+    this.nextBootstrapAtMs = 0
+    this.bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS
+    this.lookupSchedule.markDue(torrents)
+    this.scheduleImmediateTick()
+  }
+
+  private get hasNoNodes(): boolean {
+    return this.nodes.every(({ node }) => node.knownNodeCount === 0)
   }
 
   /** False while the mode is `off`. The DHT then sends nothing and ignores all datagrams. */
@@ -146,7 +155,7 @@ export class Dht {
     for (const { node } of this.nodes) node.tick(now)
     if (now >= this.nextBootstrapAtMs) void this.bootstrapIfNeeded(now)
     // Start no lookups while the routing tables are empty: they would fail at once and increase the backoff.
-    const hasNoNodes = this.nodes.every(({ node }) => node.knownNodeCount === 0)
+    const { hasNoNodes } = this
     while (!hasNoNodes) {
       const torrent = this.lookupSchedule.takeNextDueTorrent(now)
       if (torrent === null) break
@@ -202,10 +211,8 @@ export class Dht {
   private async searchAndAnnounceTorrent(torrent: ScheduledTorrent): Promise<void> {
     const { infoHash, port: announcePort } = torrent
     const translatePort = (port: number, address: string) => this.options.network.announcedPort(port, address)
-    let peers = 0
     const shouldContinue = () => this.lookupSchedule.shouldUseDhtFor(torrent)
     const onPeers = (found: Endpoint[]): void => {
-      peers += found.length
       if (shouldContinue()) torrent.onPeers(found)
     }
     const searches = this.nodes.map(
@@ -217,8 +224,8 @@ export class Dht {
           ),
         ),
     )
-    await Promise.all(searches)
-    this.lookupSchedule.onLookupEnd(torrent, peers, performance.now(), Math.random())
+    const announcedNodeCount = (await Promise.all(searches)).reduce((sum, count) => sum + count, 0)
+    this.lookupSchedule.onLookupEnd(torrent, announcedNodeCount, performance.now(), Math.random())
   }
 
   subscribe(torrent: DhtTorrent): DhtSubscription {
@@ -229,8 +236,23 @@ export class Dht {
         followed.trackersFail = failing
         if (failing) this.scheduleImmediateTick()
       },
+      lookUpNow: () => {
+        this.retryNow([followed])
+        return this.lookupSchedule.shouldUseDhtFor(followed)
+      },
+      status: (unixNowMs) => this.statusOf(followed, unixNowMs),
       stop: () => this.lookupSchedule.remove(followed),
     }
+  }
+
+  private statusOf(torrent: ScheduledTorrent, unixNowMs: number): DhtRow {
+    if (!this.lookupSchedule.shouldUseDhtFor(torrent)) return { state: this.isEnabled ? 'standby' : 'off' }
+    if (this.hasNoNodes) return { state: 'bootstrapping' }
+    const waitMs = nextLookupAtMs(torrent) - performance.now()
+    if (torrent.isLookupRunning || waitMs <= 0) return { state: 'searching' }
+    // Round to seconds, so that clock jitter does not send updates to control clients.
+    const nextAt = Math.round((unixNowMs + waitMs) / 1000) * 1000
+    return { state: 'idle', announcedNodes: torrent.announcedNodeCount, nextAt }
   }
 
   /** Schedules a tick asynchronously, so that no callback fires before the caller has its return value. */
@@ -246,20 +268,10 @@ export class Dht {
       this.nodeFor(address)?.pingToAddNode({ address, port }, performance.now())
   }
 
-  getStatus(): DhtStatus {
-    const now = performance.now()
-    const viewOf = (family: Family): DhtNodeStatus | null => {
-      const node = this.nodes.find((familyNode) => familyNode.family === family)?.node
-      return node === undefined ? null : { ...node.getStatus(now), counters: { ...node.counters } }
-    }
-    return { torrentCount: this.lookupSchedule.torrentCount, 4: viewOf(4), 6: viewOf(6) }
-  }
-
   /** Returns the number of good nodes (BEP 5), or null while the DHT is off. */
   countGoodNodes(): number | null {
     if (!this.isEnabled) return null
-    const status = this.getStatus()
-    return (status[4]?.nodes.good ?? 0) + (status[6]?.nodes.good ?? 0)
+    return this.nodes.reduce((sum, { node }) => sum + node.countGoodNodes(performance.now()), 0)
   }
 
   encodeState(): Uint8Array {

@@ -13,7 +13,7 @@ import { endpointKey, K } from './table.ts'
 
 /** Maximum number of queries in flight. */
 const MAX_QUERIES_IN_FLIGHT = 5
-/** A query older than this no longer counts as in flight. A later response is still accepted. */
+/** A query older than this no longer counts as in flight, so that the lookup also tries other nodes. */
 const SLOW_QUERY_THRESHOLD_MS = 1000
 /** Maximum number of nodes with an invalid BEP 42 ID to query, including unresponsive ones. */
 const MAX_INVALID_ID_NODES = 2 * K
@@ -22,7 +22,7 @@ const MAX_CANDIDATES = 128
 const MAX_QUERIES_PER_LOOKUP = 160
 
 export type LookupCandidate = Endpoint & {
-  /** The node's ID, or null for a bootstrap node, which is known only by address. */
+  /** The node's ID, or null for a bootstrap node that has not responded yet. */
   readonly id: Uint8Array | null
   readonly hasValidBep42Id: boolean
   readonly subnet: string
@@ -59,12 +59,17 @@ export class Lookup {
     return found
   }
 
-  /** True if no query is in flight, and either the query limit is reached or no node is worth querying. */
+  /**
+   * True if no node is left to query, and every query to a node closer than the K closest responders has
+   * ended. Slow queries count too, because on a slow link all queries are slow.
+   */
   isDone(now: number): boolean {
-    return (
-      this.countQueriesInFlight(now) === 0 &&
-      (this.sentQueryCount >= MAX_QUERIES_PER_LOOKUP || this.firstEligibleCandidate(now) === null)
-    )
+    let responders = 0
+    for (const { state, hasValidBep42Id } of this.candidates) {
+      if (state === 'queried') return false
+      if (state === 'responded' && hasValidBep42Id && ++responders === K) break
+    }
+    return this.sentQueryCount >= MAX_QUERIES_PER_LOOKUP || this.firstEligibleCandidate(now) === null
   }
 
   private countQueriesInFlight(now: number): number {
@@ -113,18 +118,22 @@ export class Lookup {
     }
     candidate.state = 'responded'
     candidate.announceToken = token
+    if (candidate.id === null) {
+      // The bootstrap node's ID is now known, so it competes for the announce like any other node.
+      this.candidates.splice(this.candidates.indexOf(candidate), 1)
+      this.insertByDistance({ ...candidate, id, hasValidBep42Id: isValidNodeId(candidate.address, id) })
+    }
     for (const { id, address, port } of nodes) this.addCandidate(id, address, port)
     return true
   }
 
   private addCandidate(id: Uint8Array | null, address: string, port: number): void {
-    const key = endpointKey({ address, port })
-    if (this.seenEndpoints.has(key)) return
+    if (this.seenEndpoints.has(endpointKey({ address, port }))) return
     const subnet = subnetOf(address)
     const same = this.candidates.filter((other) => other.subnet === subnet && other.state !== 'timed-out')
     if (same.length >= MAX_CANDIDATES_PER_SUBNET && !isLocalAddress(address)) return
     const hasValidBep42Id = id === null || isValidNodeId(address, id)
-    const candidate: LookupCandidate = {
+    this.insertByDistance({
       id,
       address,
       port,
@@ -133,11 +142,14 @@ export class Lookup {
       state: 'new',
       queriedAtMs: 0,
       announceToken: null,
-    }
+    })
+  }
+
+  private insertByDistance(candidate: LookupCandidate): void {
     let at = this.candidates.length
     while (at > 0 && this.isCloserToTarget(candidate, this.candidates[at - 1]!)) at--
     if (at >= MAX_CANDIDATES) return
-    this.seenEndpoints.add(key)
+    this.seenEndpoints.add(endpointKey(candidate))
     this.candidates.splice(at, 0, candidate)
     // Forget the farthest candidate. It may be added again later.
     if (this.candidates.length > MAX_CANDIDATES)
@@ -154,9 +166,7 @@ export class Lookup {
    * valid BEP 42 ID.
    */
   announceTargets(): LookupCandidate[] {
-    const withToken = this.candidates.filter(
-      ({ id, state, announceToken }) => id !== null && state === 'responded' && announceToken,
-    )
+    const withToken = this.candidates.filter(({ announceToken }) => announceToken)
     return [
       ...new Set([
         ...withToken.slice(0, K),

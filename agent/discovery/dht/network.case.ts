@@ -1,5 +1,5 @@
-// Simulates hundreds of DHT nodes in one thread, with packet loss, churn and Sybil nodes placed around the
-// target infohashes. Runs are deterministic, and failures report the seed.
+// Simulates hundreds of DHT nodes in one thread, with packet loss, slow links, outages, shared subnets, churn
+// and Sybil nodes placed around the target infohashes. Runs are deterministic, and failures report the seed.
 
 import assert from 'node:assert/strict'
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
@@ -14,10 +14,10 @@ import {
 } from '@skep/wire/bittorrent/dht.ts'
 import { DhtProtocolNode } from './node.ts'
 import { deriveBep42NodeId } from './node-id.ts'
+import { DhtLookupSchedule, type ScheduledTorrent } from './schedule.ts'
 import { endpointKey, K } from './table.ts'
 
 export const MINUTE_MS = 60_000
-const PACKET_LOSS_RATE = 0.05
 
 type SimHost = Endpoint & { receive(bytes: Uint8Array, from: Endpoint): void }
 
@@ -25,6 +25,11 @@ export class SimulatedNetwork {
   readonly clock = new VirtualClock()
   readonly random: Random
   readonly hostsByEndpoint = new Map<string, SimHost>()
+  /** Added to the round trips of an address, in milliseconds. */
+  readonly extraRoundTripMs = new Map<string, number>()
+  /** Addresses in an outage. They keep running, but all their datagrams are lost. */
+  readonly offlineAddresses = new Set<string>()
+  packetLossRate = 0.05
   largestDatagramBytes = 0
   sentDatagramCount = 0
 
@@ -32,17 +37,21 @@ export class SimulatedNetwork {
     this.random = new Random(seed)
   }
 
-  randomEndpoint(): Endpoint {
+  /** Returns a public endpoint, in the /24 of `neighbor` if there is one. */
+  randomEndpoint(neighbor?: Endpoint): Endpoint {
     const { random } = this
     const part = () => random.below(256)
-    return { address: `${random.between(11, 99)}.${part()}.${part()}.${part()}`, port: 6881 }
+    const subnet = neighbor?.address.replace(/\.\d+$/, '') ?? `${random.between(11, 99)}.${part()}.${part()}`
+    const endpoint = { address: `${subnet}.${part()}`, port: 6881 }
+    return this.hostsByEndpoint.has(endpointKey(endpoint)) ? this.randomEndpoint(neighbor) : endpoint
   }
 
   send(from: Endpoint, to: Endpoint, bytes: Uint8Array): void {
     this.sentDatagramCount++
     this.largestDatagramBytes = Math.max(this.largestDatagramBytes, bytes.length)
-    if (this.random.chance(PACKET_LOSS_RATE)) return
-    this.clock.after(10 + this.random.exponential(60), () =>
+    const isOffline = this.offlineAddresses.has(from.address) || this.offlineAddresses.has(to.address)
+    if (isOffline || this.random.chance(this.packetLossRate)) return
+    this.clock.after(10 + this.random.exponential(60) + (this.extraRoundTripMs.get(to.address) ?? 0), () =>
       this.hostsByEndpoint.get(endpointKey(to))?.receive(bytes, from),
     )
   }
@@ -83,6 +92,36 @@ export class SimulatedNetwork {
     }
     tick()
     return { node, at }
+  }
+
+  /** Adds `count` nodes, of which the first is the bootstrap node, and lets them find each other. */
+  populate(count: number, endpointOf = () => this.randomEndpoint()): ReturnType<typeof this.join>[] {
+    const nodes = [this.join(null, false, endpointOf())]
+    while (nodes.length < count) nodes.push(this.join(nodes[0]!.at, false, endpointOf()))
+    this.clock.advance(MINUTE_MS)
+    return nodes
+  }
+
+  /**
+   * Makes a host ignore an address for 5 minutes after 50 datagrams in 10 s, as libtorrent 2.1.1 does.
+   * Returns the addresses that it has ever blocked.
+   */
+  blockLikeLibtorrent(at: Endpoint): Set<string> {
+    const host = this.hostsByEndpoint.get(endpointKey(at))!
+    const { receive } = host
+    const timesByAddress = new Map<string, number[]>()
+    const blockedUntilMs = new Map<string, number>()
+    const everBlocked = new Set<string>()
+    host.receive = (bytes, from) => {
+      const now = this.clock.now()
+      if (now < (blockedUntilMs.get(from.address) ?? 0)) return
+      const times = [...(timesByAddress.get(from.address) ?? []).filter((ms) => now - ms < 10_000), now]
+      timesByAddress.set(from.address, times)
+      if (times.length < 50) return receive(bytes, from)
+      blockedUntilMs.set(from.address, now + 5 * MINUTE_MS)
+      everBlocked.add(from.address)
+    }
+    return everBlocked
   }
 
   leave(at: Endpoint): void {
@@ -157,9 +196,39 @@ export function runPeerSearch(
   return outcome
 }
 
+/** Looks up and announces torrents on port 7000 by the agent's schedule. Returns the peers found so far. */
+export function followTorrents(
+  { clock, random }: SimulatedNetwork,
+  node: DhtProtocolNode,
+  infoHashes: readonly Uint8Array[],
+  needsPeers = false,
+): { readonly torrents: ScheduledTorrent[]; readonly foundAddresses: Set<string> } {
+  const schedule = new DhtLookupSchedule('on')
+  const foundAddresses = new Set<string>()
+  const onPeers = (peers: Endpoint[]): void => {
+    for (const { address } of peers) foundAddresses.add(address)
+  }
+  const torrents = infoHashes.map((infoHash) =>
+    schedule.add({ infoHash, port: 7000, trackersFail: true, needsPeers: () => needsPeers, onPeers }),
+  )
+  const tick = (): void => {
+    clock.after(200, tick)
+    while (node.knownNodeCount > 0) {
+      const torrent = schedule.takeNextDueTorrent(clock.now())
+      if (torrent === null) return
+      const onEnd = (announced: number) =>
+        schedule.onLookupEnd(torrent, announced, clock.now(), random.nextFraction())
+      node.startPeerSearch({ ...torrent, announcePort: 7000, shouldContinue: () => true, onEnd }, clock.now())
+    }
+  }
+  tick()
+  return { torrents, foundAddresses }
+}
+
 /**
  * Asserts that peers find each other although a fifth of the nodes leave and 16 Sybil nodes surround each
- * infohash.
+ * infohash. A tenth of the nodes have a slow link, and a fifth share a subnet with another node. All seeders
+ * go through an outage.
  */
 export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, torrentsCount: number): void {
   const world = new SimulatedNetwork(seed)
@@ -167,7 +236,9 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
   const first = world.join(null)
   const nodes = [first]
   while (nodes.length < nodesCount) {
-    nodes.push(world.join(first.at))
+    const at = world.randomEndpoint(random.chance(0.2) ? random.pick(nodes).at : undefined)
+    if (random.chance(0.1)) world.extraRoundTripMs.set(at.address, random.between(500, 2500))
+    nodes.push(world.join(first.at, false, at))
     clock.advance(100)
   }
   clock.advance(MINUTE_MS)
@@ -190,7 +261,10 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
     if (!seeders.some(({ seeder }) => seeder === departed)) world.leave(departed!.at)
     nodes.push(world.join(first.at))
   }
-  clock.advance(10 * MINUTE_MS)
+  for (const { seeder } of seeders) world.offlineAddresses.add(seeder.at.address)
+  clock.advance(5 * MINUTE_MS)
+  world.offlineAddresses.clear()
+  clock.advance(5 * MINUTE_MS)
   for (const { hash, seeder } of seeders)
     for (let i = 0; i < 3; i++) {
       const searcher = random.pick(nodes)

@@ -85,6 +85,10 @@ export function isUnicast(address: string): boolean {
 export const mayShareAddressWith = (from: string, to: string): boolean =>
   isUnicast(to) && (!isLocalAddress(to) || isLocalAddress(from))
 
+/** Returns a key for the host at an address. A public IPv6 host can use any address of its /64. */
+export const hostKeyOf = (address: string): string =>
+  address.includes(':') && !isLocalAddress(address) ? subnetOf(address) : address
+
 /**
  * Returns a key for the address's /24 (IPv4) or /64 (IPv6). Limits apply per subnet because one attacker can
  * hold many addresses.

@@ -3,7 +3,7 @@
 //
 // Rejects unsolicited responses, local addresses returned by public nodes, announces without a valid token
 // and queries over the rate limit. Datagrams sent are at most 1,024 bytes. Read-only nodes (BEP 43) are not
-// added to the routing table.
+// added to the routing table. Outgoing queries are paced per node.
 
 import {
   type DhtMessage,
@@ -20,14 +20,25 @@ import {
 } from '@skep/wire/bittorrent/dht.ts'
 import { ExternalAddressVotes } from './external-address.ts'
 import { Lookup, type LookupCandidate } from './lookup.ts'
-import { deriveBep42NodeId, isUnicast, isValidNodeId, mayShareAddressWith, subnetOf } from './node-id.ts'
-import { QueryRateLimiter } from './rate-limit.ts'
+import {
+  commonPrefixBits,
+  deriveBep42NodeId,
+  hostKeyOf,
+  ID_BITS,
+  isUnicast,
+  isValidNodeId,
+  mayShareAddressWith,
+  subnetOf,
+} from './node-id.ts'
+import { INCOMING_QUERY_LIMITS, OUTGOING_QUERY_LIMITS, QueryRateLimiter } from './rate-limit.ts'
 import { PeerStore } from './store.ts'
 import { endpointKey, K, RoutingTable } from './table.ts'
 import { AnnounceTokenIssuer } from './tokens.ts'
 
 /** Time to wait for the response to a DHT query, in milliseconds. */
 const QUERY_TIMEOUT_MS = 6000
+/** A query fails if the pacing of its node delays it for longer than this. */
+const MAX_PACING_DELAY_MS = 15_000
 const MAX_PENDING_QUERIES = 2048
 const MAX_RUNNING_LOOKUPS = 256
 /** Interval at which the node pings its least recently seen contact and refreshes a non-full bucket. */
@@ -72,7 +83,10 @@ export type PeerSearch = {
 
 type PendingQuery = {
   readonly to: Endpoint
-  readonly sentAtMs: number
+  /** The datagram while it waits for the pacing of its node, or null once it is sent. */
+  unsentDatagram: Uint8Array | null
+  /** When the query was sent or, before that, created. */
+  sinceMs: number
   readonly onResponse: (response: DhtResponse | null, now: number) => void
 }
 
@@ -84,8 +98,6 @@ type RunningLookup = {
 }
 
 const INITIAL_COUNTERS = {
-  receivedDatagrams: 0,
-  sentDatagrams: 0,
   malformed: 0,
   /** Responses whose transaction ID or source matches no pending query. */
   unsolicited: 0,
@@ -99,7 +111,6 @@ const INITIAL_COUNTERS = {
    * responder is public.
    */
   outOfScope: 0,
-  queryTimeouts: 0,
 }
 
 export class DhtProtocolNode {
@@ -111,6 +122,7 @@ export class DhtProtocolNode {
   private readonly announcedPeerStore = new PeerStore(() => this.counters.evicted++)
   private readonly announceTokens: AnnounceTokenIssuer
   private readonly rateLimiter: QueryRateLimiter
+  private readonly pacer: QueryRateLimiter
   private readonly externalAddressVotes = new ExternalAddressVotes()
   private readonly pendingQueries = new Map<number, PendingQuery>()
   private readonly runningLookups = new Set<RunningLookup>()
@@ -126,7 +138,9 @@ export class DhtProtocolNode {
     this.options = options
     this.routingTable = new RoutingTable(options.id)
     this.announceTokens = new AnnounceTokenIssuer(options.randomBytes, now)
-    this.rateLimiter = new QueryRateLimiter(readTransactionId(options.randomBytes(4)))
+    const seed = readTransactionId(options.randomBytes(4))
+    this.rateLimiter = new QueryRateLimiter(INCOMING_QUERY_LIMITS, seed)
+    this.pacer = new QueryRateLimiter(OUTGOING_QUERY_LIMITS, seed)
     this.lastMaintenancePingAtMs = now
     this.lastPeerExpiryAtMs = now
   }
@@ -148,16 +162,9 @@ export class DhtProtocolNode {
     return this.knownNodeCount < K || !this.isBootstrapped
   }
 
-  getStatus(now: number): {
-    nodes: ReturnType<RoutingTable['countNodesByStatus']>
-    storedTorrentCount: number
-    runningLookupCount: number
-  } {
-    return {
-      nodes: this.routingTable.countNodesByStatus(now),
-      storedTorrentCount: this.announcedPeerStore.torrentCount,
-      runningLookupCount: this.runningLookups.size,
-    }
+  /** Returns the number of good nodes (BEP 5). */
+  countGoodNodes(now: number): number {
+    return this.routingTable.countGoodNodes(now)
   }
 
   /** Returns up to `max` recently responsive nodes closest to `target`. */
@@ -210,13 +217,14 @@ export class DhtProtocolNode {
    * about once per second.
    */
   tick(now: number): void {
-    for (const [transaction, { sentAtMs, to, onResponse }] of this.pendingQueries) {
-      if (now - sentAtMs < QUERY_TIMEOUT_MS) break
+    for (const [transaction, pending] of this.pendingQueries) {
+      this.sendIfPacingAllows(pending, now)
+      const { unsentDatagram, sinceMs, to, onResponse } = pending
+      if (now - sinceMs < (unsentDatagram === null ? QUERY_TIMEOUT_MS : MAX_PACING_DELAY_MS)) continue
       this.pendingQueries.delete(transaction)
-      this.counters.queryTimeouts++
       // If no node has responded since this query was sent, our own network may be down, so do not penalize
       // this node.
-      if (this.lastResponseAtMs >= sentAtMs) this.routingTable.recordTimeout(to)
+      if (unsentDatagram === null && this.lastResponseAtMs >= sinceMs) this.routingTable.recordTimeout(to)
       onResponse(null, now)
     }
     for (const running of this.runningLookups) this.advanceLookup(running, now)
@@ -290,7 +298,11 @@ export class DhtProtocolNode {
     else {
       if (candidate.id === null) this.isBootstrapped = true
       const returnedNodes = (this.options.family === 4 ? response.nodes4 : response.nodes6) ?? []
-      const nodes = this.keepInScopeEndpoints(returnedNodes.slice(0, MAX_NODES_TAKEN_PER_RESPONSE), candidate)
+      // Most implementations also list read-only nodes. Such a node would wait for its own response.
+      const nodes = this.keepInScopeEndpoints(
+        returnedNodes.slice(0, MAX_NODES_TAKEN_PER_RESPONSE),
+        candidate,
+      ).filter(({ id }) => commonPrefixBits(id, this.id) < ID_BITS)
       if (lookup.recordResponse(candidate, response.id, nodes, response.token ?? null) && search !== null)
         this.reportNewPeers(running, search, candidate, response.peers ?? [])
     }
@@ -363,25 +375,28 @@ export class DhtProtocolNode {
       onResponse(null, now)
       return
     }
-    const to = { address, port }
-    this.pendingQueries.set(readTransactionId(transaction), { to, sentAtMs: now, onResponse })
-    this.sendDatagram(encodeQuery(transaction, this.id, query, this.options.readOnly), to)
+    const unsentDatagram = encodeQuery(transaction, this.id, query, this.options.readOnly)
+    const pending = { to: { address, port }, unsentDatagram, sinceMs: now, onResponse }
+    this.pendingQueries.set(readTransactionId(transaction), pending)
+    this.sendIfPacingAllows(pending, now)
   }
 
-  private sendDatagram(bytes: Uint8Array, to: Endpoint): void {
-    this.counters.sentDatagrams++
-    this.options.sendDatagram(bytes, to)
+  private sendIfPacingAllows(pending: PendingQuery, now: number): void {
+    const { unsentDatagram, to } = pending
+    if (unsentDatagram === null || !this.pacer.tryAdmitQuery(endpointKey(to), now)) return
+    pending.unsentDatagram = null
+    pending.sinceMs = now
+    this.options.sendDatagram(unsentDatagram, to)
   }
 
   receiveDatagram(bytes: Uint8Array, from: Endpoint, now: number): void {
-    this.counters.receivedDatagrams++
     const message = decodeDht(bytes)
     if (message === null || from.port === 0 || !isUnicast(from.address)) this.counters.malformed++
     else if (message.kind === 'response' || message.kind === 'error') this.handleResponse(message, from, now)
     else if (this.options.readOnly) return
-    else if (!this.rateLimiter.tryAdmitQuery(from.address, now)) this.counters.rateLimited++
+    else if (!this.rateLimiter.tryAdmitQuery(hostKeyOf(from.address), now)) this.counters.rateLimited++
     else if (message.kind === 'refused')
-      this.sendDatagram(encodeDhtError(message.transaction, message.code), from)
+      this.options.sendDatagram(encodeDhtError(message.transaction, message.code), from)
     else this.handleQuery(message, from, now)
   }
 
@@ -431,7 +446,7 @@ export class DhtProtocolNode {
   private handleQuery(message: Extract<DhtMessage, { kind: 'query' }>, from: Endpoint, now: number): void {
     const { transaction, query, id, readOnly } = message
     const response = this.buildQueryResponse(query, from, now)
-    this.sendDatagram(
+    this.options.sendDatagram(
       response === null ? encodeDhtError(transaction, 203) : encodeDhtResponse(transaction, response, from),
       from,
     )

@@ -1,7 +1,9 @@
 // Schedules DHT lookups and announces for torrents. Depending on the mode, a torrent is looked up always or
 // only while its trackers fail. The first lookup is immediate. Later ones follow every 15 minutes, or sooner
-// while no peers are found. Only a few run concurrently, most overdue first. Time and randomness are
-// arguments. Private torrents are never added (see agent/session/peer-sources.ts).
+// while the torrent needs peers or no node has accepted its announce. The peers that a lookup returns prove
+// nothing: they include the agent itself and peers that have left. Only a few lookups run concurrently, most
+// overdue first. Time and randomness are arguments. Private torrents are never added (see
+// agent/session/peer-sources.ts).
 
 import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
 
@@ -10,9 +12,10 @@ export type DhtMode = 'off' | 'on' | 'fallback'
 
 /** Interval between a torrent's DHT announces, in milliseconds. Other clients use the same. */
 const ANNOUNCE_INTERVAL_MS = 15 * 60_000
-/** Initial retry delay when no peers were found. It doubles up to the announce interval. */
-const FIRST_NO_PEERS_RETRY_MS = 2000
-const MAX_CONCURRENT_LOOKUPS = 6
+/** The delay before a retry doubles with each lookup, from twice this value up to the maximum. */
+const BASE_RETRY_DELAY_MS = 1000
+const MAX_RETRY_DELAY_MS = 60_000
+const MAX_CONCURRENT_LOOKUPS = 12
 
 export type DhtTorrent = {
   /** The 20-byte infohash. For a v2 torrent, it is the truncated SHA-256 hash. */
@@ -21,13 +24,20 @@ export type DhtTorrent = {
   readonly port: number
   /** True if the torrent's trackers are failing or it has none. */
   trackersFail: boolean
+  /** Returns true while the torrent is incomplete and no peer sends it data. */
+  readonly needsPeers: () => boolean
   readonly onPeers: (peers: Endpoint[]) => void
 }
 
 export type ScheduledTorrent = DhtTorrent & {
   isLookupRunning: boolean
-  nextLookupAtMs: number
-  noPeersRetryDelayMs: number
+  /** When the last lookup ended, or -Infinity if a lookup is due regardless of that. */
+  lookupEndedAtMs: number
+  retryDelayMs: number
+  /** Scales the delay before the next lookup. */
+  jitterFactor: number
+  /** Number of nodes that accepted the last announce. */
+  announcedNodeCount: number
 }
 
 export class DhtLookupSchedule {
@@ -50,8 +60,10 @@ export class DhtLookupSchedule {
         return torrent.port
       },
       isLookupRunning: false,
-      nextLookupAtMs: 0,
-      noPeersRetryDelayMs: FIRST_NO_PEERS_RETRY_MS,
+      lookupEndedAtMs: -Infinity,
+      retryDelayMs: BASE_RETRY_DELAY_MS,
+      jitterFactor: 1,
+      announcedNodeCount: 0,
     }
     this.torrents.add(added)
     return added
@@ -61,11 +73,11 @@ export class DhtLookupSchedule {
     this.torrents.delete(torrent)
   }
 
-  /** Makes every torrent due. One whose lookup is running is due again when that lookup ends. */
-  markAllDue(): void {
-    for (const torrent of this.torrents) {
-      torrent.nextLookupAtMs = 0
-      torrent.noPeersRetryDelayMs = FIRST_NO_PEERS_RETRY_MS
+  /** Makes torrents due, by default all. One whose lookup is running is due again when that lookup ends. */
+  markDue(torrents: Iterable<ScheduledTorrent> = this.torrents): void {
+    for (const torrent of torrents) {
+      torrent.lookupEndedAtMs = -Infinity
+      torrent.retryDelayMs = BASE_RETRY_DELAY_MS
     }
   }
 
@@ -79,28 +91,35 @@ export class DhtLookupSchedule {
   takeNextDueTorrent(now: number): ScheduledTorrent | null {
     if (this.activeLookupCount >= MAX_CONCURRENT_LOOKUPS) return null
     let found: ScheduledTorrent | null = null
-    for (const torrent of this.torrents)
-      if (
-        !torrent.isLookupRunning &&
-        torrent.nextLookupAtMs <= now &&
-        (found === null || torrent.nextLookupAtMs < found.nextLookupAtMs) &&
-        this.shouldUseDhtFor(torrent)
-      )
-        found = torrent
+    let earliestMs = now
+    for (const torrent of this.torrents) {
+      if (torrent.isLookupRunning || !this.shouldUseDhtFor(torrent)) continue
+      const dueAtMs = nextLookupAtMs(torrent)
+      // On a tie the newest torrent wins, so that it does not wait for a large library's first announces.
+      if (dueAtMs > earliestMs) continue
+      found = torrent
+      earliestMs = dueAtMs
+    }
     if (found === null) return null
     found.isLookupRunning = true
-    found.nextLookupAtMs = Number.POSITIVE_INFINITY
+    found.lookupEndedAtMs = Infinity
     this.activeLookupCount++
     return found
   }
 
   /** Schedules the next lookup. `jitter`, from 0 to 1, spreads out torrents that were added together. */
-  onLookupEnd(torrent: ScheduledTorrent, peers: number, now: number, jitter: number): void {
+  onLookupEnd(torrent: ScheduledTorrent, announcedNodeCount: number, now: number, jitter: number): void {
     torrent.isLookupRunning = false
     this.activeLookupCount--
-    const waitMs =
-      peers > 0 ? ANNOUNCE_INTERVAL_MS : Math.min(torrent.noPeersRetryDelayMs, ANNOUNCE_INTERVAL_MS)
-    torrent.noPeersRetryDelayMs = peers > 0 ? FIRST_NO_PEERS_RETRY_MS : waitMs * 2
-    torrent.nextLookupAtMs = Math.min(torrent.nextLookupAtMs, now + waitMs * (0.9 + jitter / 5))
+    torrent.announcedNodeCount = announcedNodeCount
+    torrent.lookupEndedAtMs = Math.min(torrent.lookupEndedAtMs, now)
+    torrent.retryDelayMs = Math.min(2 * torrent.retryDelayMs, MAX_RETRY_DELAY_MS)
+    torrent.jitterFactor = 1 - jitter / 5
   }
 }
+
+/** Returns the time of a torrent's next lookup. It becomes earlier when the torrent loses its peers. */
+export const nextLookupAtMs = (torrent: ScheduledTorrent): number =>
+  torrent.lookupEndedAtMs +
+  torrent.jitterFactor *
+    (torrent.announcedNodeCount === 0 || torrent.needsPeers() ? torrent.retryDelayMs : ANNOUNCE_INTERVAL_MS)

@@ -201,12 +201,8 @@ export class RoutingTable {
     return found
   }
 
-  countNodesByStatus(now: number): { good: number; questionable: number; bad: number; replacements: number } {
-    const counts = { good: 0, questionable: 0, bad: 0, replacements: 0 }
-    for (const node of this.nodesByEndpoint.values())
-      counts[isBadNode(node) ? 'bad' : isGoodNode(node, now) ? 'good' : 'questionable']++
-    for (const { replacements } of this.buckets) counts.replacements += replacements.length
-    return counts
+  countGoodNodes(now: number): number {
+    return [...this.nodesByEndpoint.values()].filter((node) => isGoodNode(node, now)).length
   }
 
   private insert(node: TableNode): void {

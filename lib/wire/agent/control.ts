@@ -671,12 +671,23 @@ export type Details = {
   readonly trackers?: readonly TrackerRow[]
   /** Sent with the `trackers` part. Empty unless the torrent is running. */
   readonly webSeeds?: readonly WebSeedRow[]
+  /** Sent with the `trackers` part. Null if the torrent is private or not running, or without a UDP port. */
+  readonly dht?: DhtRow | null
   readonly pieces?: PieceMap
   /** Omitted until the metadata is known. */
   readonly info?: TorrentInfo
   /** The most recent entries, oldest first. */
   readonly log?: readonly LogRow[]
 }
+
+/**
+ * A torrent's use of the DHT. In `standby`, the mode is `fallback` and the trackers work. In `bootstrapping`,
+ * no node has responded yet. `announcedNodes` is the number of nodes that accepted the last announce, and
+ * `nextAt` is the Unix time of the next lookup, in milliseconds.
+ */
+export type DhtRow =
+  | { readonly state: 'off' | 'standby' | 'bootstrapping' | 'searching' }
+  | { readonly state: 'idle'; readonly announcedNodes: number; readonly nextAt: number }
 
 export type Statistics = {
   /** Bytes transferred since the agent started. */

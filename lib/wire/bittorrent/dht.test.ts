@@ -110,3 +110,9 @@ test('a response is filled with peers up to the datagram limit, in both families
     assert.ok(read?.kind === 'response' && read.response.peers!.length >= 15)
   }
 })
+
+test('decodes the 300 peers that bittorrent-dht 11.0.12 sends in one response', () => {
+  const values = Array.from({ length: 300 }, (_, i) => Uint8Array.of(10, 0, i >> 8, i, 0, 1))
+  const message = decodeDht(encode({ r: { id: TARGET, token: NODE_ID, values }, t: 'aa', y: 'r' }))
+  assert.equal(message?.kind === 'response' && message.response.peers!.length, 300)
+})

@@ -18,8 +18,8 @@ import { type Bencode, decode, type Encodable, encode, latin1 } from './bencode.
 export const NODE_ID_BYTES = 20
 /** Maximum size of an outgoing datagram (BEP 32, "Maximum packet size"). */
 export const MAX_DHT_DATAGRAM_BYTES = 1024
-/** Maximum size of an incoming datagram. Other clients stay only within an Ethernet frame. */
-const MAX_INCOMING_BYTES = 1500
+/** Maximum size of an incoming datagram. bittorrent-dht 11 sends all stored peers, at 8 bytes each. */
+const MAX_INCOMING_BYTES = 4096
 const BENCODE_LIMITS = { depth: 5, bytes: MAX_INCOMING_BYTES, values: 512 }
 /** Maximum lengths of a transaction ID and a token, in bytes. Both are echoed back. */
 const MAX_TRANSACTION_BYTES = 32

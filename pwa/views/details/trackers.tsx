@@ -1,7 +1,7 @@
-// A torrent's trackers and web seeds: which cluster member responded, swarm counts and the next announce. The
-// trackers can be edited.
+// A torrent's trackers, DHT status and web seeds: which cluster member responded, swarm counts and the next
+// announce. The trackers can be edited.
 
-import type { TrackerList, TrackerRow, WebSeedRow } from '@skep/wire/agent/control.ts'
+import type { DhtRow, TrackerList, TrackerRow, WebSeedRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { reannounce } from '../../components/dialogs/menu.tsx'
 import { AddField, ValueField } from '../../components/forms/fields.tsx'
@@ -73,10 +73,9 @@ function TrackerEditor({ torrent }: { torrent: string }) {
 }
 
 function TrackerStatus() {
-  const trackers = torrentDetails.value?.trackers ?? []
-  const webSeeds = torrentDetails.value?.webSeeds ?? []
+  const { trackers = [], webSeeds = [], dht } = torrentDetails.value ?? {}
   const nameOf = useMemberNames()
-  if (trackers.length + webSeeds.length === 0)
+  if (trackers.length + webSeeds.length === 0 && !dht)
     return <p class="placeholder">{lazyMessages.value.noTrackers}</p>
   return (
     <ul class="rows">
@@ -88,12 +87,30 @@ function TrackerStatus() {
           </span>
         </li>
       ))}
+      {dht && <DhtStatus row={dht} />}
       {webSeeds.map((seed) => (
         <WebSeed key={seed.url} row={seed} />
       ))}
     </ul>
   )
 }
+
+function DhtStatus({ row }: { row: DhtRow }) {
+  const t = lazyMessages.value
+  return (
+    <li>
+      <span class="name">DHT</span>
+      <span class="details">
+        <span>{row.state === 'idle' ? t.dhtAnnounced(row.announcedNodes) : t.dhtStates[row.state]}</span>
+        {row.state === 'idle' && <NextAnnounce at={row.nextAt} />}
+      </span>
+    </li>
+  )
+}
+
+const NextAnnounce = ({ at }: { at: number }) => (
+  <span>{lazyMessages.value.nextAnnounce(formatDuration(Math.max(0, (at - Date.now()) / 1000)))}</span>
+)
 
 function WebSeed({ row }: { row: WebSeedRow }) {
   const { url, problem, failedFiles, failedFilesCount } = row
@@ -148,7 +165,7 @@ function TrackerDetails({ row, nameOf }: { row: TrackerRow; nameOf: MemberNameRe
       {state === 'announcing' ? (
         <span>{t.announcing}</span>
       ) : nextAt === null ? null : (
-        <span>{t.nextAnnounce(formatDuration(Math.max(0, (nextAt - Date.now()) / 1000)))}</span>
+        <NextAnnounce at={nextAt} />
       )}
     </>
   )

@@ -47,7 +47,6 @@ test('libtorrent finds a seeding agent through the DHT, bootstrapping from a sec
   skip,
 }, async (t) => {
   const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), (await freePorts(1))[0]]
-  // libtorrent never adds its bootstrap node to the routing table, so the seeder must be a different node.
   const bootstrapNode = await startTestAgent(await makeTempDir(t), { dht: 'on', dhtBootstrap: [`${HOST}:1`] })
   const seeder = await startTestAgent(here, { dht: 'on', dhtBootstrap: [bootstrapNode.peer] })
   const data = randomBytes(CONTENT_BYTES)
@@ -79,4 +78,27 @@ test('an agent finds a seeding libtorrent through the DHT, bootstrapping from li
   await leecher.client.request({ command: 'add', source: { kind: 'torrent', torrent } })
   await untilRow(leecher.client, isSeeding)
   assert.ok(readFileSync(join(there, 'files/content')).equals(data))
+})
+
+test('two read-only agents meet at libtorrent 2.1.1, their only bootstrap node', { skip }, async (t) => {
+  const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), (await freePorts(1))[0]]
+  await Libtorrent.install()
+  const listen = `${HOST}:${port}`
+  const node = new Libtorrent(
+    { folder: here, listen, settings: { enable_dht: true } },
+    join(here, 'libtorrent.log'),
+  )
+  t.after(() => node.program.stop())
+  await node.status()
+  const options = { dht: 'fallback', dhtBootstrap: [listen], dhtReadOnly: true } as const
+  const seeder = await startTestAgent(here, options)
+  const leecher = await startTestAgent(there, options)
+  const path = join(here, 'files/content')
+  writeFileSync(path, randomBytes(CONTENT_BYTES))
+  const { infoHash } = await seeder.client.request({ command: 'publish', path, version: 'v1' })
+  await leecher.client.request({
+    command: 'add',
+    source: { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${infoHash}` },
+  })
+  await untilRow(leecher.client, isSeeding)
 })
