@@ -225,8 +225,14 @@ export class TorrentRun extends Swarm implements PeerOwner {
     return hasBit(this.torrent.have, piece)
   }
 
+  /** Bytes past the end of the piece are zeros. The cache holds other data there, which must not be sent. */
   borrowCachedBlock(piece: number, begin: number, length: number): Uint8Array | null {
-    return this.store.borrowCachedBlock(piece, begin, length)
+    const storedBytes = Math.min(length, this.torrent.pieceLengthOf(piece) - begin)
+    const block = this.store.borrowCachedBlock(piece, begin, storedBytes)
+    if (block === null || storedBytes === length) return block
+    const padded = Buffer.concat([block], length)
+    this.returnBorrowedBlock(block)
+    return padded
   }
 
   loadBlockIntoCache(piece: number, begin: number, length: number): void {

@@ -41,7 +41,7 @@ export type ConnectableTorrent = {
 
 /**
  * Policy for Message Stream Encryption.
- * - `allow`: accept it, and use it for a retry if a peer closes a plaintext handshake.
+ * - `allow`: accept it, and use it for a retry if a peer refuses a plaintext handshake.
  * - `prefer`: try it first on outgoing connections.
  * - `require`: never use plaintext.
  */
@@ -297,10 +297,10 @@ export class ConnectionManager {
       timedOut = true
       opened.close()
     }, HANDSHAKE_TIMEOUT_MS)
-    const failed = (closedEarly: boolean): void => {
+    const failed = (wasRefused: boolean): void => {
       clearTimeout(timeout)
       this.halfOpenCount--
-      const retry = timedOut || closedEarly ? this.retryOf(attempt, opened, timedOut) : null
+      const retry = timedOut || wasRefused ? this.retryOf(attempt, opened, timedOut) : null
       if (retry !== null && !this.isStopped) this.connect(target, opened, retry)
       this.releaseConnectionSlot(opened)
       if (retry === null) attempt.onFailure(true)
@@ -315,7 +315,7 @@ export class ConnectionManager {
         torrent.onHandshakeComplete(transport, remoteHandshake)
         this.startQueuedDials()
       },
-      onFailure: (_, closedEarly) => failed(closedEarly),
+      onFailure: (_, wasRefused) => failed(wasRefused),
     }
     const infoHash = target.infoHashes[0]!
     if (!attempt.encrypted) new PeerHandshake(opened, infoHash, callbacks)
@@ -327,7 +327,7 @@ export class ConnectionManager {
       })
   }
 
-  /** Returns the attempt to make after a handshake timed out or the peer hung up, or null to give up. */
+  /** Returns the attempt to make after a handshake timed out or the peer refused it, or null to give up. */
   private retryOf(
     attempt: ConnectAttempt,
     { isUtp }: PeerTransport,

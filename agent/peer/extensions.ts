@@ -1,5 +1,5 @@
 // Sends extension protocol messages (BEP 10): the extended handshake, and metadata for peers that have only a
-// magnet link (BEP 9). Metadata requests are rejected if a peer asks too often or reads too slowly.
+// magnet link (BEP 9). Metadata requests are rejected if a peer asks too often.
 
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import {
@@ -7,7 +7,6 @@ import {
   encodeExtendedHandshake,
   encodeMetadata,
   METADATA_PART_BYTES,
-  type MetadataMessage,
 } from '@skep/wire/bittorrent/extensions.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { Network } from '../network/network.ts'
@@ -61,23 +60,15 @@ export function sendExtendedHandshake(
 
 /** Maximum number of times that a peer may download the whole metadata over one connection. */
 const MAX_METADATA_COPIES_PER_PEER = 2
-/** Metadata requests are rejected while this many bytes are buffered for the peer. */
-const METADATA_BACKPRESSURE_BYTES = 256 * 1024
 
-/** Responds to a metadata request with the piece or a reject message. */
+/** Responds to a metadata request. Pieces are queued, because anacrolix requests all of them at once. */
 export function sendMetadataPiece(to: PeerConnection, { infoBytes }: Contents, part: number): void {
   const number = to.extendedHandshake?.metadata ?? 0
   if (number === 0) return
-  const parts = Math.ceil(infoBytes.length / METADATA_PART_BYTES)
-  const begin = part * METADATA_PART_BYTES
-  const mayServe =
-    part < parts &&
-    to.unsentBytes < METADATA_BACKPRESSURE_BYTES &&
-    to.metadataPiecesSent < MAX_METADATA_COPIES_PER_PEER * parts
-  if (mayServe) to.metadataPiecesSent++
-  const bytes = infoBytes.subarray(begin, begin + METADATA_PART_BYTES)
-  const message: MetadataMessage = mayServe
-    ? { kind: 'data', part, totalBytes: infoBytes.length, bytes }
-    : { kind: 'reject', part }
-  to.sendMessageWithPayload(MESSAGE.extended, encodeMetadata(number, message))
+  const totalBytes = infoBytes.length
+  const parts = Math.ceil(totalBytes / METADATA_PART_BYTES)
+  const bytes = infoBytes.subarray(part * METADATA_PART_BYTES, (part + 1) * METADATA_PART_BYTES)
+  if (part < parts && ++to.metadataRequestCount <= MAX_METADATA_COPIES_PER_PEER * parts)
+    to.queueExtensionMessage(() => encodeMetadata(number, { kind: 'data', part, totalBytes, bytes }))
+  else to.sendMessageWithPayload(MESSAGE.extended, encodeMetadata(number, { kind: 'reject', part }))
 }

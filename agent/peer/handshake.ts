@@ -1,5 +1,5 @@
 // The BitTorrent handshake (BEP 3). The initiator sends first, and the receiver responds if it has the
-// torrent. Rejects other protocols, unknown torrents and connections to ourselves.
+// torrent. Rejects other protocols and unknown torrents.
 
 import {
   decodeHandshake,
@@ -17,8 +17,11 @@ export type HandshakeCallbacks<T> = {
   ): { readonly localHandshake: Handshake; readonly torrent: T } | null
   /** Called when the handshake is complete. It must set the transport's next listener before it returns. */
   onHandshake(transport: PeerTransport, remote: Handshake, torrent: T): void
-  /** Called if the handshake fails. `closedEarly` is true if the peer hung up without sending anything. */
-  onFailure(reason: string, closedEarly: boolean): void
+  /**
+   * Called if the handshake fails. `wasRefused` is true if the peer hung up without sending anything, or
+   * sent something other than a handshake, as anacrolix does if it requires MSE.
+   */
+  onFailure(reason: string, wasRefused: boolean): void
 }
 
 /** A torrent with its infohashes. A hybrid torrent has two, with the v2 hash last. */
@@ -51,11 +54,9 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
     if (this.receivedBytes < HANDSHAKE_BYTES || this.isFinished) return
     const remote = decodeHandshake(this.handshakeBuffer)
     const local = remote === null ? null : this.callbacks.findTorrentByInfoHash(remote.infoHash)
-    if (remote === null) this.failHandshake('not a BitTorrent handshake')
+    if (remote === null) this.failHandshake('not a BitTorrent handshake', true)
     else if (local === null || (this.dialedTorrent ?? local.torrent) !== local.torrent)
       this.failHandshake('unknown info-hash')
-    else if (Buffer.compare(remote.peerId, local.localHandshake.peerId) === 0)
-      this.failHandshake('connected to self')
     else {
       this.isFinished = true
       // Respond with the v2 infohash if the peer supports v2 (BEP 52). This upgrade is optional, but without
@@ -74,11 +75,11 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
     this.callbacks.onFailure(reason, this.receivedBytes === 0)
   }
 
-  private failHandshake(reason: string): void {
+  private failHandshake(reason: string, wasRefused = false): void {
     if (this.isFinished) return
     this.isFinished = true
     this.transport.close()
-    this.callbacks.onFailure(reason, false)
+    this.callbacks.onFailure(reason, wasRefused)
   }
 }
 

@@ -25,8 +25,11 @@ import type { RateLimiter } from './rate-limit.ts'
 import { type BlockSource, MAX_QUEUED_REQUESTS, UploadQueue } from './upload-queue.ts'
 import { type SchedulableSender, type SendScheduler, YIELD_TO_OTHER_SENDERS_MS } from './write-scheduler.ts'
 
-/** A peer that sends nothing for this long is disconnected (BEP 3: two minutes). */
-const IDLE_TIMEOUT_SECONDS = 120
+/**
+ * A peer that sends nothing for this long is disconnected. rTorrent sends a keep-alive only every two
+ * minutes, and Transmission 4 and aria2 send none.
+ */
+const IDLE_TIMEOUT_SECONDS = 300
 /** Keep-alive interval, safely below the peer's timeout. */
 const KEEP_ALIVE_INTERVAL_SECONDS = 90
 const MIN_OUTPUT_BUFFER_BYTES = 256
@@ -68,8 +71,8 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
   /** The peer's extended handshake (BEP 10), or null if none has arrived. */
   extendedHandshake: ExtendedHandshake | null = null
   readonly holePunchState = new HolePunchState()
-  /** Number of metadata pieces sent to the peer. */
-  metadataPiecesSent = 0
+  /** Number of metadata requests that the peer has sent for existing pieces. */
+  metadataRequestCount = 0
   isScheduledForFlush = false
   didSendRateLimitedData = false
   private owningTorrent: PeerOwner
@@ -80,6 +83,8 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
   private uploadQueue: UploadQueue
   /** Our requests that the download rate limit is holding back. */
   private readonly throttledRequests = new BlockQueue(MAX_QUEUED_REQUESTS)
+  /** The encoders of the messages from `queueExtensionMessage`. The first one is being written. */
+  private readonly queuedExtensionMessages: (() => Uint8Array)[] = []
   private outputBuffer: Buffer | null = null
   private outputBytes = 0
   /** Received bytes that cannot be processed until a piece buffer is free. */
@@ -234,7 +239,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
   }
 
   private onExtendedHandshake(body: Uint8Array): void {
-    const decoded = decodeExtendedHandshake(body)
+    const decoded = decodeExtendedHandshake(body, this.extendedHandshake)
     if (decoded === null) return
     this.extendedHandshake = decoded
     this.owningTorrent.handleEvent({
@@ -272,8 +277,26 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
     this.scheduler.scheduleFlush(this)
   }
 
+  /**
+   * Queues a large extension message. It is encoded only once the previous one is written, so a peer that
+   * reads slowly holds little memory. The caller must limit the number of messages.
+   */
+  queueExtensionMessage(encodeBody: () => Uint8Array): void {
+    if (this.queuedExtensionMessages.push(encodeBody) === 1) this.writeNextExtensionMessage()
+  }
+
+  private writeNextExtensionMessage(): void {
+    this.flushMessages()
+    const [encodeBody] = this.queuedExtensionMessages
+    if (encodeBody === undefined || this.isClosed) return
+    this.transport.write(encodeLongMessage(MESSAGE.extended, encodeBody()), () => {
+      this.queuedExtensionMessages.shift()
+      this.writeNextExtensionMessage()
+    })
+  }
+
   /** Bytes queued but not yet accepted by the OS. */
-  get unsentBytes(): number {
+  private get unsentBytes(): number {
     return this.outputBytes + this.transport.unsentBytes
   }
 

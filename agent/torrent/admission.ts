@@ -30,7 +30,8 @@ export function onPeerConnected(t: Torrent, info: PeerInfo, effects: TorrentEffe
   peer.userPriority = t.rankByAddress.get(peer.address) ?? 'normal'
   const reason = rejectionReason(t, peer, effects)
   if (reason !== null) {
-    if (!peer.isIncoming) t.candidates.recordUnreachable(peer.address, peer.port, t.nowMs)
+    if (peer.peerId === t.peerId) t.candidates.markAsSelf(peer.address, peer.port)
+    else if (!peer.isIncoming) t.candidates.recordUnreachable(peer.address, peer.port, t.nowMs)
     effects.disconnect(peer.peerNumber, reason)
     return
   }
@@ -41,10 +42,7 @@ export function onPeerConnected(t: Torrent, info: PeerInfo, effects: TorrentEffe
 
 /** Returns the reason to reject the peer, or null to accept it. May disconnect another peer to make space. */
 function rejectionReason(t: Torrent, peer: Peer, effects: TorrentEffects): string | null {
-  if (peer.peerId === t.peerId) {
-    t.candidates.markAsSelf(peer.address, peer.port)
-    return 'connected to self'
-  }
+  if (peer.peerId === t.peerId) return 'connected to self'
   if (peer.userPriority === 'banned' || t.candidates.isBanned(peer.address)) return 'the peer is banned'
   const [duplicate, another] = connectionsWithSamePeerId(t, peer)
   if (duplicate !== undefined) {

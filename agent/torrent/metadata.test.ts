@@ -7,7 +7,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { handleMetadataEvent, MetadataDownloadState, type MetadataEffects } from './metadata.ts'
 import { transferPeers } from './metadata-handoff.ts'
-import type { PeerNumber, TorrentEffects } from './state/events.ts'
+import type { Candidate, PeerNumber, TorrentEffects } from './state/events.ts'
 import { newTorrent } from './state/torrent.ts'
 
 const METADATA_PART_BYTES = 16 * 1024
@@ -19,6 +19,7 @@ const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => Buffer.from(a).equ
  */
 type ScriptedPeer = {
   readonly claimedMetadataBytes: number
+  readonly peerIdPrefix?: string
   readonly part: (part: number) => Uint8Array | null
 }
 const honestPeer: ScriptedPeer = {
@@ -43,10 +44,11 @@ const peerClaimingHugeMetadata: ScriptedPeer = {
 function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
   const requests: [PeerNumber, number][] = []
   const disconnected: PeerNumber[] = []
+  const dialed: Candidate[] = []
   let metadata: Uint8Array | null = null
   const effects: MetadataEffects = {
     sendBitfield: () => {},
-    connect: () => {},
+    connect: ({ address, port }) => dialed.push({ address, port }),
     disconnect: (peer) => disconnected.push(peer),
     requestMetadataPart: (peer, part) => requests.push([peer, part]),
     onMetadata: (info) => {
@@ -60,9 +62,10 @@ function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
   let nowMs = 0
   const handleEvent = (event: Parameters<typeof handleMetadataEvent>[1]): void =>
     handleMetadataEvent(state, event, nowMs, effects)
-  scriptedPeers.forEach(({ claimedMetadataBytes }, i) => {
+  const connect = ({ claimedMetadataBytes, peerIdPrefix = '' }: ScriptedPeer, i: number): void => {
     const peer = i + 1
     const peerId = new Uint8Array(20).fill(peer)
+    peerId.set(Buffer.from(peerIdPrefix))
     const endpoint = { address: `10.0.0.${peer}`, port: 6881, incoming: true }
     handleEvent({
       kind: 'connected',
@@ -81,9 +84,10 @@ function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
       ...flags,
       metadataBytes: claimedMetadataBytes,
     })
-  })
-  const run = (): void => {
-    for (; nowMs < 60_000 && metadata === null; nowMs += 1000) {
+  }
+  scriptedPeers.forEach(connect)
+  const run = (untilMs = 60_000): void => {
+    for (; nowMs < untilMs && metadata === null; nowMs += 1000) {
       for (let next = requests.shift(); next !== undefined; next = requests.shift()) {
         const [peer, part] = next
         const bytes = disconnected.includes(peer) ? null : scriptedPeers[peer - 1]!.part(part)
@@ -94,7 +98,17 @@ function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
       handleEvent({ kind: 'tick' })
     }
   }
-  return { state, handleEvent, run, disconnected, onMetadata: () => metadata, nowMs: () => nowMs }
+  return {
+    state,
+    handleEvent,
+    connect,
+    run,
+    requests,
+    dialed,
+    disconnected,
+    onMetadata: () => metadata,
+    nowMs: () => nowMs,
+  }
 }
 
 test('gets the metadata although most peers are corrupt, unresponsive or claim a huge size', () => {
@@ -125,6 +139,27 @@ test('accepts no metadata and disconnects all peers when all are corrupt', () =>
   run()
   assert.ok(metadata() === null)
   assert.deepEqual(disconnected.toSorted(), [1, 2, 3])
+})
+
+test('requests one part at a time from rTorrent 0.9.8, and several from Transmission 3.00', () => {
+  for (const [peerIdPrefix, outstanding] of [
+    ['-lt0D80-', 1],
+    ['-TR3000-', 6],
+  ] as const) {
+    const { requests, run, onMetadata } = simulateMetadataDownload([{ ...honestPeer, peerIdPrefix }])
+    assert.equal(requests.length, outstanding)
+    run()
+    assert.ok(onMetadata() !== null)
+  }
+})
+
+test('reconnects after a timeout and requests one part at a time, in case the peer is an rTorrent 0.9.8', () => {
+  const { handleEvent, connect, run, requests, dialed, disconnected } = simulateMetadataDownload([silentPeer])
+  run(21_000)
+  assert.deepEqual([disconnected, dialed], [[1], [{ address: '10.0.0.1', port: 6881 }]])
+  handleEvent({ kind: 'disconnected', peer: 1 })
+  connect(honestPeer, 0)
+  assert.deepEqual(requests, [[1, 0]])
 })
 
 const contents: Contents = {

@@ -5,6 +5,7 @@
 // and does not affect other transfers. The peers' bitfields and choke state are saved and replayed to the
 // torrent afterwards.
 
+import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import { MAX_METADATA_BYTES, type MetadataMessage } from '@skep/wire/bittorrent/extensions.ts'
 import { bitfieldByteLength, setBit } from './state/bitfield.ts'
 import { CandidatePeerList } from './state/candidates.ts'
@@ -14,11 +15,13 @@ const PART_BYTES = 16 * 1024
 /** Maximum number of peers that metadata is downloaded from at once, not counting stalled ones. */
 const MAX_CONCURRENT_DOWNLOADS = 3
 const STALLED_AFTER_MS = 3000
-/** A metadata download from a peer is abandoned after this long without progress, and retried later. */
+/** A peer is disconnected after this long without progress, and is then dialed again. */
 const NO_PROGRESS_TIMEOUT_MS = 20_000
 const PEER_RETRY_DELAY_MS = 30_000
-/** Maximum number of outstanding metadata requests per peer. */
+/** Maximum number of outstanding metadata requests per peer. Transmission 3 is very slow with only one. */
 const MAX_OUTSTANDING_PARTS = 8
+/** rTorrent serves one metadata request at a time. */
+const RTORRENT_PEER_ID_PREFIX = '-lt'
 const MAX_CONNECTIONS = 30
 /**
  * Maximum number of unverified metadata parts held across all peers. It fits two copies of the maximum size,
@@ -76,11 +79,13 @@ export class MetadataDownloadState {
   readonly candidates = new CandidatePeerList(false)
   readonly peers = new Map<PeerNumber, MetadataPeer>()
   hasMetadata = false
+  /** True once a download has timed out. All peers then get one request at a time, as from Transmission. */
+  hasTimedOut = false
   nowMs = 0
 
   constructor(options: MetadataOptions) {
     this.options = options
-    this.peerId = String.fromCharCode(...options.peerId)
+    this.peerId = latin1(options.peerId)
   }
 }
 
@@ -98,14 +103,15 @@ export function handleMetadataEvent(
     if (peer !== undefined) onPeerEvent(state, peer, event, effects)
   } else if (event.kind === 'found') state.candidates.addAll(event.peers, event.source)
   else if (event.kind === 'unreachable') state.candidates.recordUnreachable(event.address, event.port, nowMs)
-  if (event.kind === 'tick') for (const peer of state.peers.values()) abandonDownloadIfTimedOut(state, peer)
+  if (event.kind === 'tick')
+    for (const peer of state.peers.values()) disconnectIfTimedOut(state, peer, effects)
   startMetadataDownloads(state, effects)
   if (event.kind === 'tick' || event.kind === 'found' || event.kind === 'pex') dialCandidates(state, effects)
 }
 
 function onConnected(state: MetadataDownloadState, info: PeerInfo, effects: MetadataEffects): void {
   const { peer, address, port, incoming } = info
-  const isSelf = String.fromCharCode(...info.peerId) === state.peerId
+  const isSelf = latin1(info.peerId) === state.peerId
   if (isSelf || state.candidates.isBanned(address) || state.peers.size >= MAX_CONNECTIONS) {
     if (isSelf) state.candidates.markAsSelf(address, port)
     else if (!incoming) state.candidates.recordUnreachable(address, port, state.nowMs)
@@ -211,7 +217,9 @@ function startMetadataDownloads(state: MetadataDownloadState, effects: MetadataE
     best.receivedPartCount = 0
     best.nextPartToRequest = 0
     best.lastProgressAtMs = state.nowMs
-    while (best.nextPartToRequest < Math.min(MAX_OUTSTANDING_PARTS, best.receivedParts.length))
+    const isRtorrent = latin1(best.handshakeInfo.peerId).startsWith(RTORRENT_PEER_ID_PREFIX)
+    const outstanding = isRtorrent || state.hasTimedOut ? 1 : MAX_OUTSTANDING_PARTS
+    while (best.nextPartToRequest < Math.min(outstanding, best.receivedParts.length))
       effects.requestMetadataPart(best.handshakeInfo.peer, best.nextPartToRequest++)
   }
 }
@@ -229,12 +237,9 @@ function onMetadataMessage(
     if (message.kind === 'reject') abandonDownloadFromPeer(state, peer)
     return
   }
-  const { part, bytes, totalBytes } = message
+  const { part, bytes } = message
   if (part >= peer.nextPartToRequest || receivedParts[part] !== undefined) return
-  if (
-    totalBytes !== claimedMetadataBytes(peer) ||
-    bytes.length !== Math.min(PART_BYTES, totalBytes - part * PART_BYTES)
-  ) {
+  if (bytes.length !== Math.min(PART_BYTES, claimedMetadataBytes(peer) - part * PART_BYTES)) {
     banPeer(state, peer, effects)
     return
   }
@@ -303,9 +308,17 @@ function abandonDownloadFromPeer(state: MetadataDownloadState, peer: MetadataPee
   peer.nextAttemptAtMs = state.nowMs + PEER_RETRY_DELAY_MS
 }
 
-function abandonDownloadIfTimedOut(state: MetadataDownloadState, peer: MetadataPeer): void {
-  if (peer.receivedParts !== null && state.nowMs - peer.lastProgressAtMs >= NO_PROGRESS_TIMEOUT_MS)
-    abandonDownloadFromPeer(state, peer)
+function disconnectIfTimedOut(
+  state: MetadataDownloadState,
+  peer: MetadataPeer,
+  effects: MetadataEffects,
+): void {
+  if (peer.receivedParts === null || state.nowMs - peer.lastProgressAtMs < NO_PROGRESS_TIMEOUT_MS) return
+  const { address, incoming, peer: number } = peer.handshakeInfo
+  state.hasTimedOut = true
+  abandonDownloadFromPeer(state, peer)
+  if (incoming) state.candidates.add({ address, port: peer.extendedHandshake!.listenPort }, 'incoming')
+  effects.disconnect(number, 'the metadata request timed out')
 }
 
 function dialCandidates(state: MetadataDownloadState, effects: MetadataEffects): void {

@@ -16,8 +16,8 @@ const BLOCK_HASH_BYTES = 20
 const NO_HASHES = new Uint8Array()
 /** Maximum number of unresolved hash failures to remember. */
 const MAX_REMEMBERED_HASH_FAILURES = 64
-/** A peer is banned once it has sent more than this many unrequested blocks over one connection. */
-const MAX_UNREQUESTED_BLOCKS = 12
+/** Penalty points for an unrequested block. The 13th in one choking round gets the peer banned. */
+const UNREQUESTED_BLOCK_PENALTY_POINTS = 1600
 /**
  * A peer is banned if its messages earn more penalty points than this in one ten-second choking round. A
  * redundant message earns 1 point.
@@ -146,8 +146,7 @@ function blockHashesEqual(a: Uint8Array, b: Uint8Array, block: number): boolean 
 export function onUnrequestedBlock(t: Torrent, peer: Peer, bytes: number, effects: TorrentEffects): void {
   t.wastedBytes += bytes
   if (peer.canceledBlocksInTransit > 0) peer.canceledBlocksInTransit--
-  else if (++peer.unrequestedBlockCount > MAX_UNREQUESTED_BLOCKS)
-    disconnectAndBan(t, peer, 'sent unrequested blocks', effects)
+  else addFloodPenalty(t, peer, UNREQUESTED_BLOCK_PENALTY_POINTS, effects)
 }
 
 /** Adds penalty points for a redundant or expensive message, and bans the peer when it exceeds the limit. */
@@ -157,5 +156,5 @@ export function addFloodPenalty(t: Torrent, peer: Peer, cost: number, effects: T
     peer.floodPenaltyPoints > MAX_FLOOD_PENALTY_POINTS &&
     peer.floodPenaltyPoints - cost <= MAX_FLOOD_PENALTY_POINTS
   )
-    disconnectAndBan(t, peer, 'sent too many messages', effects)
+    disconnectAndBan(t, peer, 'sent too many useless messages', effects)
 }

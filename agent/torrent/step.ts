@@ -6,6 +6,7 @@ import {
   closeDuplicateConnections,
   dialCandidates,
   dropIfNeitherSideInterested,
+  dropPeer,
   onPeerConnected,
   onPeerDisconnected,
   recordListenPort,
@@ -40,10 +41,10 @@ import type { Torrent } from './state/torrent.ts'
 import { onBlocksServed, onUploadRequest } from './uploads.ts'
 
 /**
- * Penalty points toward a flooding ban for each choke, unchoke or interest message from a peer. Each of these
- * can make us scan all peers.
+ * Penalty points toward a flooding ban for a choke or unchoke message, or a bitfield that adds nothing. Each
+ * can make us scan the pieces.
  */
-const STATE_CHANGE_PENALTY_POINTS = 50
+const PIECE_SCAN_PENALTY_POINTS = 50
 
 /**
  * Returns how to receive an incoming block.
@@ -179,7 +180,8 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: TorrentE
       break
     case 'interested':
     case 'not-interested':
-      addFloodPenalty(t, peer, STATE_CHANGE_PENALTY_POINTS, effects)
+      // A peer that keeps up with our download changes its interest twice for each piece.
+      addFloodPenalty(t, peer, 1, effects)
       peer.peerInterested = event.kind === 'interested'
       // Unchoke first, so that a peer with a slot starts with its suggested pieces. Neighbors share one
       // allowed fast set and would all request the same pieces.
@@ -208,9 +210,6 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: TorrentE
       break
     case 'bad-hashes':
       disconnectAndBan(t, peer, 'sent hashes with an invalid proof', effects)
-      break
-    case 'bad-block':
-      disconnectAndBan(t, peer, 'sent a corrupt block', effects)
       break
     case 'suggest':
     case 'allowed-fast':
@@ -252,7 +251,7 @@ function onWebSeedEvent(t: Torrent, peer: Peer, event: WebSeedEvent, effects: To
 }
 
 function onChokeChange(t: Torrent, peer: Peer, choking: boolean, effects: TorrentEffects): void {
-  addFloodPenalty(t, peer, STATE_CHANGE_PENALTY_POINTS, effects)
+  addFloodPenalty(t, peer, PIECE_SCAN_PENALTY_POINTS, effects)
   if (peer.peerChoking === choking) return
   peer.peerChoking = choking
   if (!choking) {
@@ -271,8 +270,8 @@ function onChokeChange(t: Torrent, peer: Peer, choking: boolean, effects: Torren
 type BitfieldOrHaveAllNoneEvent = Extract<TorrentEvent, { kind: 'bitfield' | 'have-all' | 'have-none' }>
 
 /**
- * Handles bitfield, have-all and have-none, which are valid only as the first message about pieces (BEP 3,
- * 6).
+ * Handles bitfield, have-all and have-none. BEP 3 and BEP 6 allow them only as the first message, but aria2
+ * also sends them in place of several `have` messages. They add to the pieces that the peer has announced.
  */
 function onBitfieldOrHaveAllOrNone(
   t: Torrent,
@@ -280,17 +279,15 @@ function onBitfieldOrHaveAllOrNone(
   event: BitfieldOrHaveAllNoneEvent,
   effects: TorrentEffects,
 ): void {
-  if (peer.hasReceivedBitfield || peer.havePieceCount > 0) {
-    addFloodPenalty(t, peer, STATE_CHANGE_PENALTY_POINTS, effects)
-    return
-  }
-  peer.hasReceivedBitfield = true
-  if (event.kind === 'bitfield' && !applyBitfield(t, peer, event.bitfield)) {
-    disconnectAndBan(t, peer, 'sent an invalid bitfield', effects)
-    return
-  }
+  const countBefore = peer.havePieceCount + peer.rejectedPieces.length
   if (event.kind === 'have-all') markSeeder(t, peer)
+  else if (event.kind === 'bitfield' && !applyBitfield(t, peer, event.bitfield)) {
+    dropPeer(t, peer, 'sent an invalid bitfield', effects)
+    return
+  }
   onPeerGainedPieces(t, peer, effects)
+  if (event.kind !== 'have-none' && peer.havePieceCount <= countBefore)
+    addFloodPenalty(t, peer, PIECE_SCAN_PENALTY_POINTS, effects)
 }
 
 function onHave(t: Torrent, peer: Peer, piece: number, effects: TorrentEffects): void {

@@ -1,16 +1,18 @@
-// Validates peers' block requests and queues them for upload. An invalid request gets the peer banned. A
-// request is rejected if the peer is choked, its queue is full or we lack the piece.
+// Validates peers' block requests and queues them for upload. A request that starts outside the torrent
+// gets the peer banned. A request is rejected if it is too long, the peer is choked, its queue is full or we
+// lack the piece.
 
 import { recordUploadAndSuggestNext } from './initial-seeding.ts'
 import { addFloodPenalty, disconnectAndBan } from './smart-ban.ts'
 import { hasBit } from './state/bitfield.ts'
 import type { TorrentEffects } from './state/events.ts'
+import { BLOCK_BYTES } from './state/partial-piece.ts'
 import type { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Maximum number of queued requests per peer, advertised as `reqq` (BEP 10). */
 const MAX_QUEUED_UPLOADS = 1000
-/** Maximum request length. Most other clients also drop peers that request more. */
+/** Maximum request length. Most other clients also refuse more. */
 const MAX_REQUEST_BYTES = 128 * 1024
 
 export function onUploadRequest(
@@ -21,14 +23,14 @@ export function onUploadRequest(
   length: number,
   effects: TorrentEffects,
 ): void {
-  if (
-    piece >= t.contents.piecesCount ||
-    length === 0 ||
-    length > MAX_REQUEST_BYTES ||
-    begin + length > t.pieceLengthOf(piece)
-  )
-    disconnectAndBan(t, peer, 'requested a block out of range', effects)
+  const pieceBytes = piece < t.contents.piecesCount ? t.pieceLengthOf(piece) : 0
+  // In a v2-only torrent, libtorrent 2.0 requests the last block of a file at full size, and expects zeros.
+  const paddedBytes =
+    t.contents.infoHashV1 === null ? Math.ceil(pieceBytes / BLOCK_BYTES) * BLOCK_BYTES : pieceBytes
+  if (begin >= pieceBytes) disconnectAndBan(t, peer, 'requested a block out of range', effects)
   else if (
+    length === 0 ||
+    length > Math.min(MAX_REQUEST_BYTES, paddedBytes - begin) ||
     (peer.amChoking && !peer.allowedFastSent?.includes(piece)) ||
     peer.queuedUploadBlockCount >= MAX_QUEUED_UPLOADS ||
     !hasBit(t.have, piece)

@@ -40,20 +40,18 @@ export function addPeerPiece(t: Torrent, peer: Peer, piece: number): boolean {
   return true
 }
 
-/** Records the peer's bitfield. Returns false if it is invalid for this torrent. */
+/** Adds the pieces of a bitfield to the peer's. Returns false if it is invalid for this torrent. */
 export function applyBitfield(t: Torrent, peer: Peer, bits: Uint8Array): boolean {
   if (!isValidBitfield(bits, t.contents.piecesCount)) return false
   for (let piece = 0; piece < t.contents.piecesCount; piece++)
     if (bits[piece >> 3] === 0) piece |= 7
     else if (hasBit(bits, piece)) addPeerPiece(t, peer, piece)
-  if (peer.havePieceCount === t.contents.piecesCount) {
-    removePeerFromAvailability(t, peer)
-    markSeeder(t, peer)
-  }
+  if (peer.havePieceCount === t.contents.piecesCount) markSeeder(t, peer)
   return true
 }
 
 export function markSeeder(t: Torrent, peer: Peer): void {
+  removePeerFromAvailability(t, peer)
   peer.bitfield = null
   peer.havePieceCount = t.contents.piecesCount
 }

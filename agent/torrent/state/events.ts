@@ -67,8 +67,6 @@ export type TorrentEvent =
   | { kind: 'served'; peer: PeerNumber; blocks: number; bytes: number }
   /** An unrequested block was received and discarded. */
   | { kind: 'unrequested-block'; peer: PeerNumber; bytes: number }
-  /** A block failed its own Merkle hash (BEP 52), which identifies the sender with certainty. */
-  | { kind: 'bad-block'; peer: PeerNumber; piece: number; begin: number }
   /**
    * The correct hashes of the blocks of a piece that failed its hash check, 20 bytes each, concatenated. They
    * may cover only the first blocks.

@@ -20,7 +20,6 @@ export class Peer {
 
   /** The peer's bitfield, or null if it has all pieces. */
   bitfield: Uint8Array | null
-  hasReceivedBitfield = false
   havePieceCount = 0
   /** Number of pieces that the peer has and we want. For a seeder, use the picker's counts instead. */
   wantedPieceCount = 0
@@ -101,8 +100,6 @@ export class Peer {
   hasVerifiedPiece = false
   /** True if the peer contributed to a corrupt piece. We then download whole pieces from it alone. */
   isSuspectedOfCorruption = false
-  /** Number of unrequested blocks received. */
-  unrequestedBlockCount = 0
   /** Penalty points for the peer's messages in the current choking round. Too many get it banned. */
   floodPenaltyPoints = 0
 

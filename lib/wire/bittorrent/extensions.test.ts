@@ -42,7 +42,10 @@ test('an extended handshake round-trips and omits unset fields', () => {
     port: 0,
   }
   const minimal = { ...nothing, yourAddress: null, metadataBytes: 0, uploadOnly: false }
-  assert.equal(Buffer.from(encodeExtendedHandshake(minimal)).toString('latin1'), '\0d1:mdee')
+  assert.equal(
+    Buffer.from(encodeExtendedHandshake(minimal)).toString('latin1'),
+    '\0d1:md12:ut_holepunchi0e11:ut_metadatai0e6:ut_pexi0eee',
+  )
   assert.deepEqual(decodeExtendedHandshake(encode({})), minimal)
 })
 

@@ -41,11 +41,13 @@ export type ExtendedHandshake = {
   readonly uploadOnly: boolean
 }
 
-/** Returns the body of an extended handshake, starting with the extended message ID. */
+/**
+ * Returns the body of an extended handshake, starting with the extended message ID. It lists every extension,
+ * because in a second handshake most clients keep an omitted one, and libtorrent disables it.
+ */
 export function encodeExtendedHandshake(fields: ExtendedHandshake): Uint8Array {
-  const known = { ut_holepunch: fields.holePunch, ut_metadata: fields.metadata, ut_pex: fields.pex }
   return encodeWithMessageId(EXTENDED_MESSAGE_ID.handshake, {
-    m: Object.fromEntries(Object.entries(known).filter(([, number]) => number > 0)),
+    m: { ut_holepunch: fields.holePunch, ut_metadata: fields.metadata, ut_pex: fields.pex },
     v: fields.client || undefined,
     skep_name: fields.name || undefined,
     reqq: fields.maxRequests || undefined,
@@ -58,8 +60,15 @@ export function encodeExtendedHandshake(fields: ExtendedHandshake): Uint8Array {
 
 const addressBytes = (text: string): Uint8Array | null => parseIPv4(text) ?? parseIPv6(text)
 
-/** Decodes the bytes after the extended message ID. Returns null if they are not a dictionary. */
-export function decodeExtendedHandshake(body: Uint8Array): ExtendedHandshake | null {
+/**
+ * Decodes the bytes after the extended message ID. Returns null if they are not a dictionary. A later
+ * handshake needs to list only changes (BEP 10), so absent fields other than `upload_only` and `yourip` keep
+ * their value from `previous`.
+ */
+export function decodeExtendedHandshake(
+  body: Uint8Array,
+  previous?: ExtendedHandshake | null,
+): ExtendedHandshake | null {
   const decoded = decode(body, BENCODE_LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const fields: ReadonlyMap<string, Bencode> = decoded.value
@@ -67,13 +76,13 @@ export function decodeExtendedHandshake(body: Uint8Array): ExtendedHandshake | n
   const numbers: ReadonlyMap<string, Bencode> = m instanceof Map ? m : new Map()
   const yourIp = fields.get('yourip')
   return {
-    metadata: intOrZero(numbers.get('ut_metadata'), 255),
-    pex: intOrZero(numbers.get('ut_pex'), 255),
-    holePunch: intOrZero(numbers.get('ut_holepunch'), 255),
-    client: displayText(fields.get('v'), MAX_CLIENT_BYTES),
-    name: displayText(fields.get('skep_name'), MAX_AGENT_NAME_BYTES),
-    maxRequests: intOrZero(fields.get('reqq'), 2 ** 31),
-    port: intOrZero(fields.get('p'), 65535),
+    metadata: intOrZero(numbers.get('ut_metadata') ?? previous?.metadata, 255),
+    pex: intOrZero(numbers.get('ut_pex') ?? previous?.pex, 255),
+    holePunch: intOrZero(numbers.get('ut_holepunch') ?? previous?.holePunch, 255),
+    client: displayText(fields.get('v'), MAX_CLIENT_BYTES) || (previous?.client ?? ''),
+    name: displayText(fields.get('skep_name'), MAX_AGENT_NAME_BYTES) || (previous?.name ?? ''),
+    maxRequests: intOrZero(fields.get('reqq') ?? previous?.maxRequests, 2 ** 31),
+    port: intOrZero(fields.get('p') ?? previous?.port, 65535),
     yourAddress:
       yourIp instanceof Uint8Array
         ? yourIp.length === 4
@@ -82,7 +91,7 @@ export function decodeExtendedHandshake(body: Uint8Array): ExtendedHandshake | n
             ? formatIPv6(yourIp)
             : null
         : null,
-    metadataBytes: intOrZero(fields.get('metadata_size'), MAX_METADATA_BYTES),
+    metadataBytes: intOrZero(fields.get('metadata_size') ?? previous?.metadataBytes, MAX_METADATA_BYTES),
     uploadOnly: intOrZero(fields.get('upload_only'), 2 ** 31) > 0,
   }
 }
