@@ -14,13 +14,16 @@ options = json.loads(sys.argv[2])
 
 
 def create():
-    flags = lt.create_torrent.v2_only if options["version"] == "v2" else 0
+    flags = {"v1": lt.create_torrent.v1_only, "v2": lt.create_torrent.v2_only, "hybrid": 0}[options["version"]]
     torrent = lt.create_torrent(lt.list_files(options["path"]), options.get("pieceBytes", 0), flags)
     if "tracker" in options:
         torrent.add_tracker(options["tracker"])
     lt.set_piece_hashes(torrent, os.path.dirname(options["path"]))
+    metainfo = torrent.generate()
+    if options.get("fillerBytes"):
+        metainfo[b"info"][b"x-filler"] = os.urandom(options["fillerBytes"] // 2).hex().encode()
     with open(options["torrentPath"], "wb") as file:
-        file.write(lt.bencode(torrent.generate()))
+        file.write(lt.bencode(metainfo))
     info = lt.torrent_info(options["torrentPath"])
     hashes = info.info_hashes()
     return {"v1": str(hashes.v1) if hashes.has_v1() else None, "v2": str(hashes.v2), "magnet": lt.make_magnet_uri(info)}

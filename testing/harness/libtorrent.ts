@@ -31,6 +31,8 @@ export type LibtorrentOptions = {
   /** Where a torrent without peers looks for one every second: at a port on 127.0.0.1, or in the DHT. */
   readonly peer?: number | 'dht'
   readonly controlSocket?: string
+  /** The folder from `installLibtorrent`, to run another version than the default. */
+  readonly packageFolder?: string
 }
 
 /** Totals over all torrents. The byte counts are final only once the connections have closed. */
@@ -55,7 +57,7 @@ export class Libtorrent {
   /** Returns the command line of a session, for callers that start the process themselves. */
   static command(options: LibtorrentOptions): string[] {
     if (options.controlSocket !== undefined) rmSync(options.controlSocket, { force: true })
-    return driverCommand('run', options)
+    return driverCommand('run', options, options.packageFolder)
   }
 
   /** Calls a method of the script's `Session` class. Rejects until the process has opened its socket. */
@@ -67,9 +69,11 @@ export class Libtorrent {
   static createTorrent(options: {
     path: string
     torrentPath: string
-    version: 'v2' | 'hybrid'
+    version: 'v1' | 'v2' | 'hybrid'
     pieceBytes?: number
     tracker?: string
+    /** The size of an extra string in the info dictionary, which enlarges the metadata. */
+    fillerBytes?: number
   }): { v1: string | null; v2: string; magnet: string } {
     const [file, ...args] = driverCommand('create', options)
     return JSON.parse(execFileSync(file!, args, { encoding: 'utf8' }))
@@ -108,7 +112,11 @@ export class Libtorrent {
   }
 }
 
-const driverCommand = (action: string, options: object): string[] => [
-  ...['env', `PYTHONPATH=${process.env[PACKAGE_VARIABLE] ?? ''}`, 'python3'],
+const driverCommand = (
+  action: string,
+  options: object,
+  packageFolder = process.env[PACKAGE_VARIABLE],
+): string[] => [
+  ...['env', `PYTHONPATH=${packageFolder ?? ''}`, 'python3'],
   ...[join(import.meta.dirname, 'libtorrent-driver.py'), action, JSON.stringify(options)],
 ]

@@ -2,11 +2,13 @@
 // benchmarks. Only `installPackages` modifies the system.
 
 import { execFileSync, spawnSync } from 'node:child_process'
-import { readdirSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { getOrCreateCachedFolder, keyOf } from './cache.ts'
 
 export const LIBTORRENT_VERSION = '2.1.1'
+/** The version in qBittorrent 5.1. */
+export const LIBTORRENT_2_0_VERSION = '2.0.11'
 /** The newest version whose uTP dependency is still available from Go module proxies. */
 const ANACROLIX_VERSION = 'v1.59.1'
 const RQBIT_VERSION = '9.1.0'
@@ -79,7 +81,7 @@ function runBuildTool(tool: string, args: readonly string[], env: NodeJS.Process
 }
 
 /** Installs libtorrent's binding for the local Python and returns its folder. */
-export function installLibtorrent(): Promise<string> {
+export function installLibtorrent(version = LIBTORRENT_VERSION): Promise<string> {
   const run = (...args: string[]): string => {
     const done = spawnSync('python3', args, { encoding: 'utf8', timeout: PIP_TIMEOUT_MS })
     if (done.error !== undefined) throw done.error
@@ -87,9 +89,9 @@ export function installLibtorrent(): Promise<string> {
     return done.stdout.trim()
   }
   const python = run('-c', 'import sys; print("%d.%d" % sys.version_info[:2])')
-  return getOrCreateCachedFolder(`libtorrent-${LIBTORRENT_VERSION}-python${python}`, async (folder) => {
+  return getOrCreateCachedFolder(`libtorrent-${version}-python${python}`, async (folder) => {
     const quiet = ['--quiet', '--disable-pip-version-check', '--no-deps', '--only-binary', ':all:']
-    run('-m', 'pip', 'install', ...quiet, '--target', folder, `libtorrent==${LIBTORRENT_VERSION}`)
+    run('-m', 'pip', 'install', ...quiet, '--target', folder, `libtorrent==${version}`)
     run('-c', `import sys; sys.path.insert(0, ${JSON.stringify(folder)}); import libtorrent`)
   })
 }
@@ -125,3 +127,31 @@ export const unpackDebianPackages = (name: string, packages: readonly string[]):
     }
     for (const file of readdirSync(folder)) run('dpkg-deb', '--extract', file, '.')
   })
+
+/**
+ * Unpacks Transmission 4 and all its libraries from Debian 13, so that it also runs on an older Debian.
+ * Returns the command that starts `transmission-cli`.
+ */
+export async function unpackTransmission4(): Promise<string[]> {
+  const root = await getOrCreateCachedFolder('transmission-debian-13', async (folder) => {
+    const apt = join(folder, 'apt')
+    for (const name of ['lists', 'archives']) mkdirSync(join(apt, name, 'partial'), { recursive: true })
+    const format = ['indextargets', '--no-release-info', '--format', '$(REPO_URI)']
+    const mirror = /^\S+\/debian\/$/m.exec(execFileSync('apt-get', format, { encoding: 'utf8' }))?.[0]
+    if (mirror === undefined) throw new Error('cannot download Transmission 4: APT has no Debian mirror')
+    writeFileSync(join(apt, 'sources.list'), `deb ${mirror} trixie main\n`)
+    // With an empty list of installed packages, APT downloads every dependency.
+    writeFileSync(join(apt, 'status'), '')
+    const options = [
+      ...[`Etc::sourcelist=${apt}/sources.list`, 'Etc::sourceparts=-', `Cache=${apt}`],
+      ...[`State::lists=${apt}/lists`, `State::status=${apt}/status`],
+    ].flatMap((option) => ['-o', `Dir::${option}`])
+    const download = ['install', '-y', '--download-only', '--no-install-recommends', 'transmission-cli']
+    for (const args of [['update'], download]) runBuildTool('apt-get', [...options, ...args], {})
+    for (const file of readdirSync(join(apt, 'archives')).filter((name) => name.endsWith('.deb')))
+      runBuildTool('dpkg-deb', ['--extract', join(apt, 'archives', file), folder], {})
+    rmSync(apt, { recursive: true })
+  })
+  const [loader] = globSync(join(root, 'usr/lib/*-linux-gnu/ld-linux*'))
+  return [loader!, '--library-path', dirname(loader!), join(root, 'usr/bin/transmission-cli')]
+}

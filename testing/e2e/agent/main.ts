@@ -14,11 +14,11 @@ import { startClientTracker } from '../clients/drivers/pairs.ts'
 import { availableClients, CLIENTS } from '../clients/drivers/programs.ts'
 import { installDante } from './dante.ts'
 import { Fixture } from './fixture.ts'
+import { availableMoreClients, installMoreClients, MORE_CLIENTS } from './more-clients.ts'
 import { scenariosWith } from './scenarios.ts'
-import { availableWebTorrent, installWebTorrent, WEBTORRENT_CLIENT } from './webtorrent.ts'
 
 const HOST_COUNT = 5
-const ALL_SCENARIOS = scenariosWith([...CLIENTS, WEBTORRENT_CLIENT])
+const ALL_SCENARIOS = scenariosWith([...CLIENTS, ...MORE_CLIENTS])
 
 type Options = { only?: string; quick?: true; keep?: true; install: boolean }
 
@@ -45,10 +45,10 @@ await runSuite<Options>(command, {
     if (install && !quick) await installDante()
     if (install) await installClients(print)
     if (install && !hasProgram('nft')) installPackages(['nftables'], print)
-    if (install && !quick) await installWebTorrent()
+    if (install && !quick) await installMoreClients()
   },
   async run(suite, { only = '', quick, keep }) {
-    const clients = [...availableClients(), ...availableWebTorrent()]
+    const clients = [...availableClients(), ...availableMoreClients()]
     const hasLibtorrent = clients.some(({ name }) => name === 'libtorrent')
     const scenarios = scenariosWith(clients).filter(
       (one) => one.name.includes(only) && (!quick || one.quick) && (hasLibtorrent || !one.libtorrent),

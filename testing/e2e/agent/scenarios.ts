@@ -1,6 +1,6 @@
 // Lists the scenarios of `npm run e2e -- agent` in execution order. Each has a name that `--only` can select.
 
-import type { Client } from '../clients/drivers/programs.ts'
+import { CLIENTS, type Client } from '../clients/drivers/programs.ts'
 import { interopScenarios } from './clients.ts'
 import { CONTROL_SCENARIOS } from './control.ts'
 import { DISCOVERY_SCENARIOS } from './discovery.ts'
@@ -23,7 +23,7 @@ export type Scenario = {
 
 export const scenariosWith = (clients: readonly Client[]): Scenario[] => [
   ...interopScenarios(clients),
-  ...clients.filter(({ name }) => name !== 'webtorrent').map(defaultPublishScenario),
+  ...clients.filter((client) => CLIENTS.includes(client)).map(defaultPublishScenario),
   ...utpScenarios(clients),
   ...DISCOVERY_SCENARIOS,
   ...LIMIT_SCENARIOS,

@@ -42,10 +42,10 @@ type PeerOptions = {
 
 const trackerUrlFor = (family: 4 | 6): string => (family === 4 ? TRACKER_URL : IPV6_TRACKER_URL)
 
-const runOn = ({ enter }: Pick<Host, 'enter'>, script: string): void =>
+export const runOn = ({ enter }: Pick<Host, 'enter'>, script: string): void =>
   void execFileSync(enter[0]!, [...enter.slice(1), 'sh', '-ec', script])
 
-const filterInput = (host: Host, ...rules: string[]): void =>
+export const filterInput = (host: Host, ...rules: string[]): void =>
   runOn(
     host,
     `nft 'table inet utp { chain input { type filter hook input priority 0; ${rules.join('; ')}; }; }'`,

@@ -1,5 +1,5 @@
 // Transfers v2 and hybrid torrents (BEP 52) between the agent and libtorrent, in both directions, from a
-// .torrent file and from a magnet link.
+// .torrent file and from a magnet link. The agent also seeds to libtorrent 2.0.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -11,6 +11,11 @@ import { openPeerManager, type PeerManager } from '@skep/agent/engine/peer-manag
 import { type CreatedTorrent, createTorrent } from '@skep/agent/session/create/create.ts'
 import { SharedDiskResources } from '@skep/agent/storage/io/disk.ts'
 import { Libtorrent, type LibtorrentOptions, TCP_ONLY } from '@skep/testing/harness/libtorrent.ts'
+import {
+  installLibtorrent,
+  LIBTORRENT_2_0_VERSION,
+  LIBTORRENT_VERSION,
+} from '@skep/testing/tools/packages.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 
@@ -94,21 +99,30 @@ for (const version of ['v2', 'hybrid'] as const)
       assertSameFiles(fixture)
     })
 
-    test(`seeds a ${version} torrent to libtorrent, added by ${by}`, { timeout: 60_000 }, async (t) => {
-      const fixture = await createFixture(t, version)
-      const { metainfo } = fixture.made
-      await fixture.peers.openTorrent({
-        infoHashes: swarmHashes(metainfo),
-        contents: metainfo,
-        pieceLayers: metainfo.pieceLayers,
-        folder: fixture.source,
-        published: true,
-        events: { onComplete: () => {} },
+    for (const release of [LIBTORRENT_VERSION, LIBTORRENT_2_0_VERSION])
+      test(`seeds a ${version} torrent to libtorrent ${release}, added by ${by}`, {
+        timeout: 60_000,
+      }, async (t) => {
+        const fixture = await createFixture(t, version)
+        const { metainfo } = fixture.made
+        await fixture.peers.openTorrent({
+          infoHashes: swarmHashes(metainfo),
+          contents: metainfo,
+          pieceLayers: metainfo.pieceLayers,
+          folder: fixture.source,
+          published: true,
+          events: { onComplete: () => {} },
+        })
+        const { infoHashV1, infoHashV2 } = metainfo
+        const torrent =
+          by === 'file' ? join(fixture.source, '../it.torrent') : magnetLink({ infoHashV1, infoHashV2 })
+        const packageFolder = await installLibtorrent(release)
+        await startLibtorrent(t, {
+          folder: fixture.target,
+          sources: [torrent],
+          peer: fixture.peers.listenPort,
+          packageFolder,
+        })
+        assertSameFiles(fixture)
       })
-      const { infoHashV1, infoHashV2 } = metainfo
-      const torrent =
-        by === 'file' ? join(fixture.source, '../it.torrent') : magnetLink({ infoHashV1, infoHashV2 })
-      await startLibtorrent(t, { folder: fixture.target, sources: [torrent], peer: fixture.peers.listenPort })
-      assertSameFiles(fixture)
-    })
   }

@@ -73,6 +73,23 @@ export const transmissionCommand = (...args: readonly string[]): string[] => {
   return ['sh', '-c', again, 'sh', ...args]
 }
 
+/** Writes Transmission's settings, and returns the arguments of transmission-cli. */
+export function configureTransmission({ torrent, content, home, port }: ClientTask): string[] {
+  mkdirSync(home, { recursive: true })
+  const settings = {
+    'dht-enabled': false,
+    'pex-enabled': false,
+    'lpd-enabled': false,
+    'utp-enabled': false,
+    'peer-port': port,
+    'port-forwarding-enabled': false,
+    'rpc-enabled': false,
+  }
+  writeFileSync(join(home, 'settings.json'), JSON.stringify(settings))
+  // Transmission verifies existing data without a flag.
+  return ['-g', home, '-w', content, '-p', String(port), '-M', torrent]
+}
+
 const transmission: Client = {
   name: 'transmission',
   debian: 'transmission-cli',
@@ -82,21 +99,7 @@ const transmission: Client = {
   unsupportedTransports: {},
   ignoresPeersOver: { udp6: 'version 3.00 ignores IPv6 peers in UDP responses (findings/)' },
   needsHost: true,
-  command: ({ torrent, content, home, port }) => {
-    mkdirSync(home, { recursive: true })
-    const settings = {
-      'dht-enabled': false,
-      'pex-enabled': false,
-      'lpd-enabled': false,
-      'utp-enabled': false,
-      'peer-port': port,
-      'port-forwarding-enabled': false,
-      'rpc-enabled': false,
-    }
-    writeFileSync(join(home, 'settings.json'), JSON.stringify(settings))
-    // Transmission verifies existing data without a flag.
-    return transmissionCommand('-g', home, '-w', content, '-p', String(port), '-M', torrent)
-  },
+  command: (task) => transmissionCommand(...configureTransmission(task)),
 }
 
 const qbittorrent: Client = {
@@ -154,18 +157,25 @@ const rtorrent: Client = {
   },
 }
 
-const libtorrent: Client = {
+/** Returns the command line of libtorrent. `packageFolder` selects another version than the default. */
+export const libtorrentCommand = (
+  { host, torrent, content, port }: ClientTask,
+  packageFolder?: string,
+): string[] =>
+  Libtorrent.command({
+    folder: content,
+    listen: `${host.address4}:${port},[${host.address6}]:${port}`,
+    sources: [torrent],
+    flags: ['disable_pex'],
+    ...(packageFolder && { packageFolder }),
+  })
+
+export const libtorrent: Client = {
   name: 'libtorrent',
   program: 'python3',
   unsupportedTransports: {},
   needsHost: false,
-  command: ({ host, torrent, content, port }) =>
-    Libtorrent.command({
-      folder: content,
-      listen: `${host.address4}:${port},[${host.address6}]:${port}`,
-      sources: [torrent],
-      flags: ['disable_pex'],
-    }),
+  command: libtorrentCommand,
 }
 
 export const CLIENTS: readonly Client[] = [aria2, transmission, rtorrent, qbittorrent, libtorrent]
