@@ -38,9 +38,6 @@ const FORMATS: Readonly<Record<string, readonly Format[]>> = {
 /** The clients that close the connection once they have the metadata. */
 const CLOSE_AFTER_METADATA = ['transmission', 'transmission-4', 'aria2', 'rtorrent']
 
-/** Transfers that may fail if they also fail with libtorrent in the agent's place, each with the reason. */
-const CLIENT_FAULTS: readonly (readonly [name: RegExp, reason: string])[] = []
-
 type Transfer = {
   readonly client: Client
   /** `from` if the client seeds, and `to` if it downloads. */
@@ -64,11 +61,12 @@ function transfersOf(client: Client): Transfer[] {
           transfers.push({ client, direction, by, format, hasLargeMetadata })
   if (CLOSE_AFTER_METADATA.includes(client.name))
     transfers.push({ ...transfers[0]!, direction: 'to', by: 'magnet', isFirewalled: true })
-  // The command of anacrolix gets a v2-only torrent only by magnet link and cannot seed it, also to
-  // libtorrent.
+  if (client.name !== 'anacrolix') return transfers
+  // Its command seeds only v1, and needs a magnet link for a v2-only torrent, also with libtorrent as its
+  // peer.
   return transfers.filter(
     ({ format, by, direction }) =>
-      client.name !== 'anacrolix' || format !== 'v2' || (by === 'magnet' && direction === 'to'),
+      format === 'v1' || (direction === 'to' && (format === 'hybrid' || by === 'magnet')),
   )
 }
 
@@ -88,8 +86,6 @@ function scenarioOf(transfer: Transfer): Scenario {
         const control = new Fixture(join(fixture.folder, 'control'), fixture.hosts, fixture.seed)
         const elapsed = await runTransfer(control, transfer, 'libtorrent').catch(() => null)
         await control.stopAll()
-        const fault = CLIENT_FAULTS.find(([pattern]) => pattern.test(name))
-        if (elapsed === null && fault !== undefined) return `no transfer, as with libtorrent: ${fault[1]}`
         const comparison = elapsed === null ? 'also fails' : `needs ${elapsed}`
         throw new Error(`${(error as Error).message}; libtorrent in the agent's place ${comparison}`)
       }
@@ -160,8 +156,8 @@ function createTorrent(folder: string, { client, format, hasLargeMetadata }: Tra
     tracker: TRACKER_URL,
     fillerBytes: hasLargeMetadata ? LARGE_METADATA_BYTES : 0,
   })
-  // These clients seed a hybrid torrent only if the padding files exist.
-  if (client.name === 'transmission-4' || client.name === 'anacrolix')
+  // Transmission 4 seeds a hybrid torrent only if the padding files exist.
+  if (client.name === 'transmission-4')
     for (const [, length] of readFileSync(torrentPath, 'latin1').matchAll(/6:lengthi(\d+)e4:pathl4:\.pad/g))
       write(`content/.pad/${length}`, new Uint8Array(Number(length)))
   return { torrentPath, magnet, infoHash: Uint8Array.fromHex(v1 ?? v2.slice(0, 40)) }
