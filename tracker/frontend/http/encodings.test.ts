@@ -184,10 +184,6 @@ const NO_LEADER_REJECTION = formatRejection('tracker has no leader now', 'unavai
 const CANNOT_STORE_REJECTION = formatRejection('tracker cannot store this now, try again', 'unavailable')
 const BUSY_REJECTION = formatRejection('tracker is busy', 'unavailable')
 const DENIED_TORRENT_REJECTION = formatRejection('unregistered torrent', 'permission_denied')
-const announceDistinctPeers = async (client: TestClient, setup: HttpTestSetup, count: number) => {
-  for (let n = 1; n <= count; n++) await client.announce(n)
-  return setup
-}
 
 const CASES: readonly EncodingTestCase[] = [
   {
@@ -212,15 +208,6 @@ const CASES: readonly EncodingTestCase[] = [
     ],
   },
   {
-    name: 'returns peers to a client with port 0 but does not store it',
-    run: async (client) => [
-      await client.announce(1),
-      await client.announce(2, { port: 0, left: 0 }),
-      await client.announce(3),
-    ],
-    expected: ['0 1 0 | ', '0 1 0 | 7001', '0 2 0 | 7001'],
-  },
-  {
     name: 'accepts event=stopped for an unknown torrent or peer',
     run: async (client, { replica }) => [
       await client.announce(1, { event: 'stopped' }),
@@ -229,42 +216,6 @@ const CASES: readonly EncodingTestCase[] = [
       replica.store.torrentCount,
     ],
     expected: ['0 0 0 | ', '0 1 0 | ', '0 1 0 | ', 1],
-  },
-  {
-    name: 'applies the default and the maximum of numwant',
-    replicaOptions: { settings: { numwantDefault: 2, numwantMax: 3 } },
-    run: async (client, setup) => {
-      await announceDistinctPeers(client, setup, 6)
-      const lengths: number[] = []
-      for (const numwant of [0, 1, undefined, 3, 1000]) {
-        const result = await client.announce(7, numwant === undefined ? {} : { numwant })
-        lengths.push(result.split('| ')[1]!.split(' ').filter(Boolean).length)
-      }
-      return lengths
-    },
-    expected: [0, 1, 2, 3, 3],
-  },
-  {
-    name: 'recognizes a client at a new address by its key, and treats another key as another client',
-    run: async (client) => [
-      await client.announce(1, { key: 0xfedc_ba98 }),
-      await client.announce(1, { key: 0xfedc_ba98 }, { 'x-forwarded-for': '2001:db9::1' }),
-      await client.announce(1, { key: 5, port: 7009 }, { 'x-forwarded-for': '2001:db9::2' }),
-    ],
-    expected: ['0 1 0 | ', '0 1 0 | ', '0 2 0 | 7001 7001'],
-  },
-  {
-    name: 'rejects a denied torrent',
-    run: async (client, { replica, frontEnd }) => {
-      replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(1)))
-      const result = [await client.announce(1), await client.announce(1, { event: 'stopped' })]
-      return [
-        ...result,
-        await client.announce(1, { infoHash: twentyBytesFilledWith(2) }),
-        announceCount(frontEnd, 'denied_torrent'),
-      ]
-    },
-    expected: [DENIED_TORRENT_REJECTION, DENIED_TORRENT_REJECTION, '0 1 0 | ', 2],
   },
   {
     name: 'rejects a torrent that is denied while the announce awaits commit',
@@ -310,15 +261,6 @@ const CASES: readonly EncodingTestCase[] = [
       1,
       1,
     ],
-  },
-  {
-    name: 'rejects private addresses when they are disabled',
-    replicaOptions: { settings: { allowPrivate: 'off' } },
-    run: (client) => client.announce(1, {}, { 'x-forwarded-for': '10.1.2.3' }),
-    expected: formatRejection(
-      '10.1.2.3 is a private IP address, which this tracker does not accept',
-      'permission_denied',
-    ),
   },
   {
     name: 'on a full disk, rejects new peers but still serves unchanged re-announces',

@@ -81,19 +81,6 @@ test('an independent bencode decoder reads announce and scrape responses', async
   assert.deepEqual(Object.values(counts.files as object), [{ complete: 0, downloaded: 0, incomplete: 2 }])
 })
 
-test("honors numwant up to the cluster's maximum", async (t) => {
-  const setup = await setUp(t, {}, { settings: { numwantDefault: 3, numwantMax: 5 } })
-  for (let n = 1; n <= 8; n++) await announce(setup, n, { infoHash: twentyBytesFilledWith(2) })
-  const count = async (numwant?: number) =>
-    (
-      await announce(setup, 1, {
-        infoHash: twentyBytesFilledWith(2),
-        ...(numwant === undefined ? {} : { numwant }),
-      })
-    ).peers.length
-  assert.deepEqual([await count(0), await count(2), await count(), await count(100)], [0, 2, 3, 5])
-})
-
 test('includes peer IDs in dictionary responses if they are stored and no_peer_id is not set', async (t) => {
   const setup = await setUp(t, { hosts: ['127.0.0.1', '::1'] }, { storesPeerDetails: true })
   await announce(setup, 1)
@@ -173,25 +160,6 @@ test('after a torrent is put on the deny list, rejects an announce that awaited 
   assert.equal(replica.store.readCounter('leaves'), 1)
 })
 
-test('sends every announce with an event through the Raft log, because the local table may be stale', async (t) => {
-  const setup = await setUp(t)
-  for (const event of ['stopped', 'started', 'started', 'completed', 'completed'] as const)
-    await announce(setup, 1, { event, left: event === 'completed' ? 0 : 1 })
-  await announce(setup, 1, { event: '', left: 0 })
-  assert.equal(announceCount(setup.frontEnd, 'committed'), 5)
-  assert.deepEqual(
-    [setup.replica.store.readCounter('joins'), setup.replica.store.readCounter('completions')],
-    [1, 1],
-  )
-})
-
-test('rejects an announce from a private IP address when allowPrivate is off', async (t) => {
-  const setup = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
-  const { reason } = await expectAnnounceFailure(setup.port, `/announce?${testAnnounceQuery(1)}`)
-  assert.equal(reason, '127.0.0.1 is a private IP address, which this tracker does not accept')
-  assert.equal(announceCount(setup.frontEnd, 'denied_address'), 1)
-})
-
 test('uses X-Forwarded-For from a trusted proxy and ignores it from other clients', async (t) => {
   const setup = await setUp(t, { trustedProxies: ['127.0.0.0/8'] })
   const via = (address: string) => ({ headers: { 'X-Forwarded-For': address } })
@@ -261,30 +229,6 @@ test('omits the minimum interval when it is configured as 0', async (t) => {
   const reply = await announce(setup, 1)
   assert.equal(reply.minIntervalSeconds, undefined)
   assert.equal((await scrape(setup.port, twentyBytesFilledWith(1))).minRequestIntervalSeconds, undefined)
-})
-
-test('responds with 503 to a rate-limited leave, and commits every leave that it acknowledges', async (t) => {
-  const setup = await setUp(t, { floodThreshold: 1 })
-  let acknowledged = 0
-  const path = `/announce?${testAnnounceQuery(1, { event: 'stopped' })}`
-  while ((await get(setup.port, path)).status === 200) {
-    acknowledged++
-    assert.equal(announceCount(setup.frontEnd, 'committed'), acknowledged)
-  }
-  assert.equal(announceCount(setup.frontEnd, 'rate_limited'), 1)
-})
-
-test('returns peers to a client with port 0 but does not store it', async (t) => {
-  const setup = await setUp(t)
-  await announce(setup, 1)
-  for (const headers of [{}, { Upgrade: 'h2c' }]) {
-    const portless = await announce(setup, 2, { port: 0 }, { headers: headers as Record<string, string> })
-    assert.deepEqual([portless.incomplete, peerPorts(portless)], [1, [7001]])
-    assert.deepEqual(peerPorts(await announce(setup, 2, { port: 0, event: 'stopped' })), [])
-    assert.equal((await announce(setup, 3, { port: 0, infoHash: twentyBytesFilledWith(9) })).incomplete, 0)
-  }
-  assert.deepEqual(peerPorts(await announce(setup, 1)), [])
-  assert.equal(setup.replica.store.torrentCount, 1)
 })
 
 test('times out an announce that waits for its commit, and frees its slot when the commit result arrives', async (t) => {

@@ -202,6 +202,19 @@ test("impersonating connections cannot evict a peer's first connection or remove
   assert.equal(ann.takeReceived().length, 1)
 })
 
+test('offers go to the replica of the first connection while it is reachable', (t) => {
+  const w = new Fixture(t, { storesPeerDetails: true })
+  const [impostor, bob] = [new FakeClient(), new FakeClient()]
+  w.addRemotePeer('far')
+  w.announce(impostor, 'far')
+  w.tracker.setReachableMembers([OTHER_MEMBER_ID])
+  w.announce(bob, 'bob', offers('1'))
+  assert.deepEqual([w.relayedMessages.length, impostor.takeReceived().length], [1, 0])
+  w.tracker.setReachableMembers([])
+  w.announce(bob, 'bob', offers('2'))
+  assert.deepEqual([w.relayedMessages.length, impostor.takeReceived().length], [1, 1])
+})
+
 test('relays offers to a peer on another replica only if that replica is reachable', (t) => {
   const w = new Fixture(t)
   const ann = new FakeClient()

@@ -100,6 +100,7 @@ export class SenderFilter {
    * process.
    */
   filterBatch(inbox: Inbox, n: number, more: boolean, backlog: HeavySenderBacklog, nowMs: number): number {
+    this.deniedNetworks.reloadIfChanged()
     if (this.deniedNetworks.hasEntries) this.dropDeniedNetworks(inbox, n)
     if (n >= MIN_BATCH_INDICATING_OVERLOAD && this.rateLimiter !== null) this.lastLargeBatchAtMs = nowMs
     let quota = more ? HEAVY_SENDER_BATCH_SIZE_BUSY : HEAVY_SENDER_BATCH_SIZE_IDLE

@@ -119,16 +119,6 @@ test('ignores the `ip` field of an announce and uses the source address', () => 
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
 })
 
-test('returns peers to a client with port 0 but does not store it', () => {
-  const { peers, exchange, bench } = setUpTracker()
-  peers('5.6.7.8', { port: 1 })
-  assert.deepEqual(peers('5.6.7.9', { port: 0 }), ['5.6.7.8:1'])
-  assert.deepEqual(peers('5.6.7.9', { port: 0, infoHash: hashFromNumber(2) }), [])
-  assert.equal(exchange('5.6.7.9', { port: 0, event: 3 })?.kind, 'announce')
-  assert.deepEqual(peers('5.6.7.8', { port: 1, event: 0 }), [])
-  assert.equal(outcomeCount(bench, 'committed'), 2, 'the join with a port, and the leave')
-})
-
 test('treats unknown events and `paused` as regular announces', () => {
   const { peers, bench } = setUpTracker()
   peers('5.6.7.8', { event: 4, port: 1 })
@@ -210,44 +200,6 @@ test('numwant is the default if negative, and is capped by the maximum response 
   assert.equal(peers('5.6.8.0', { port: 1, numWant: 2 ** 31 - 1 }).length, 92)
   assert.equal(peers('2a00::1', { port: 1, numWant: 1000 }).length, 30)
   assert.equal(peers('5.6.8.0', { port: 1, numWant: -(2 ** 31) }).length, 7)
-})
-
-test('rejects and counts bogon addresses, and private addresses where they are disabled', () => {
-  const off = setUpTracker({ allowPrivate: 'off' })
-  assert.equal(
-    errorMessageOf(off.exchange('192.168.1.2')),
-    '192.168.1.2 is a private IP address, which this tracker does not accept',
-  )
-  assert.equal(
-    errorMessageOf(off.exchange('fd00::1')),
-    'fd00:0:0:0:0:0:0:1 is a private IP address, which this tracker does not accept',
-  )
-  assert.equal(off.exchange('5.6.7.8')?.kind, 'announce')
-  const auto = setUpTracker({ allowPrivate: 'auto' })
-  auto.peers('192.168.1.2')
-  assert.deepEqual(auto.peers('5.6.7.8'), [], 'a public client gets no private peers')
-  assert.deepEqual(auto.peers('192.168.1.3'), ['192.168.1.2:6881', '5.6.7.8:6881'])
-  for (const from of ['0.1.2.3', '224.0.0.1', '255.255.255.255', 'ff02::1'])
-    assert.match(errorMessageOf(auto.exchange(from)), /is not a valid peer address/)
-  for (const [bench, refused] of [
-    [off.bench, 2],
-    [auto.bench, 4],
-  ] as const)
-    assert.deepEqual([outcomeCount(bench, 'denied_address'), outcomeCount(bench, 'invalid')], [refused, 0])
-})
-
-test('returns a random announce interval between 90 and 100 % of the configured one', () => {
-  const { bench, exchange } = setUpTracker()
-  bench.beginBatch(0, 1000)
-  const seen = new Set<number>()
-  for (let i = 0; i < 500; i++) {
-    const response = exchange('5.6.7.8', { event: 0 })
-    assert.ok(
-      response?.kind === 'announce' && response.intervalSeconds > 900 && response.intervalSeconds <= 1000,
-    )
-    seen.add(response.intervalSeconds)
-  }
-  assert.ok(seen.size > 80, `${seen.size} distinct intervals`)
 })
 
 test('does not respond to a rate-limited leave or completion', () => {

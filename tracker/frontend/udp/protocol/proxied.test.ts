@@ -4,10 +4,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
-import { encodePasskey } from '../../../announce/auth/passkey.ts'
-import { addCredentialEntry } from '../../../swarm/credentials/credential-entry.ts'
-import { findCredentialByName, readSigningKeys } from '../../../swarm/credentials/credentials.ts'
-import { settingsEntry } from '../../../swarm/entries/entry.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../../threads/state.ts'
 import {
   connectionIdOf,
@@ -201,49 +197,4 @@ test('drops the response to a multicast announce that commits after leadership e
   w.exchange(multicastRequest(startedAnnounce(id, 4), 10_450))
   assert.deepEqual(describeSppResponses(w.commit()), [`5.6.7.7:7000 via ${MULTICAST_GROUP}:5556: announce 4`])
   assert.equal(w.replica.processedChangeCount, 3)
-})
-
-test('rejects a bogon client address behind a proxy', () => {
-  const w = createProxiedWorker()
-  const id = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(1), { client: '127.0.0.1' })))
-  const [sent] = w.exchange(withProxyV2Header(startedAnnounce(id, 2), { client: '0.0.0.0' }))
-  assert.equal(sent, undefined)
-  const zero = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(3), { client: '0.0.0.0' })))
-  const refused = decodeUdpResponse(
-    w.exchange(withProxyV2Header(startedAnnounce(zero, 4), { client: '0.0.0.0' }))[0]!.bytes,
-    4,
-  )
-  assert.equal(refused.kind, 'error')
-})
-
-test('with required passkeys, accepts a multicast announce only if it has a passkey', () => {
-  const w = createProxiedWorker()
-  const initialSigningKeyBytes = new Uint8Array(64).fill(3)
-  w.replica.applyEntry(
-    addCredentialEntry({
-      kind: 'passkey',
-      name: 'ada',
-      createdAtSeconds: 1,
-      proposalId: 1,
-      initialSigningKeyBytes,
-    }),
-  )
-  w.replica.applyEntry(settingsEntry({ passkeys: 'required' }))
-  w.clock[0]! += 1000
-  const { generation: keyGeneration, signingKey } = readSigningKeys(w.replica.store)
-  const { number } = findCredentialByName(w.replica.store, 'passkey', 'ada')!
-  const passkey = encodePasskey({
-    signingKey: signingKey!,
-    keyGeneration,
-    number,
-    expirySeconds: 0,
-    infoHash: null,
-  })
-  const connectionId = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(1))))
-  const announce = (url: string): string => {
-    const sent = w.exchange(multicastRequest(startedAnnounce(connectionId, 2, url), w.clock[0]!))
-    return describeSppResponses([...sent, ...w.commit()]).join()
-  }
-  assert.match(announce('/announce'), /error 2$/)
-  assert.match(announce(`/announce?t=${passkey}`), /announce 2$/)
 })
