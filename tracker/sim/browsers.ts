@@ -1,79 +1,70 @@
-// Simulated browser peers on one member. For the first seconds after each start, they randomly join,
-// complete and leave their own swarms. Their responses are not checked. The test is that all members reach
-// identical tables despite restarts, removals and failures.
+// Simulated browsers at one member. For the first seconds after each start, they randomly join, complete,
+// leave and disconnect, through the production WebTorrent tracker and announce pipeline. Their responses are
+// not checked. The test is that all members reach identical tables despite restarts, removals and failures.
 
-import type { MemberClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { writeWebChangeRecord } from '../swarm/queries/web-announce.ts'
-import {
-  COMPLETED_EVENT_FLAG,
-  KIND_PUT_PEER,
-  KIND_REMOVE_MEMBER_WEB_PEERS,
-  KIND_REMOVE_PEER,
-  SEEDER_FLAG,
-} from '../swarm/table/change.ts'
-import type { FrontEndRingBuffers } from '../threads/producer.ts'
-import { ChangeRing, WORDS_PER_CHANGE_RECORD } from '../threads/ring.ts'
-import type { SharedReplicaState } from '../threads/state.ts'
+import { PresentedCredential } from '../announce/auth/presented-credential.ts'
+import { createWebCounts } from '../frontend/ws/connection/counters.ts'
+import { type Client, PeerRegistry } from '../frontend/ws/connection/peer-registry.ts'
+import { WebTracker, type WebTrackerOptions } from '../frontend/ws/tracker.ts'
+import type { FrontEndDependencies } from './front-end.ts'
+import { REQUEST_TIMEOUT_MS } from './host.ts'
 
-const CHANGE_ROUND_INTERVAL_MS = 200
-const CHANGE_ROUNDS_PER_PROCESS_RUN = 40
-const MAX_CHANGES_PER_ROUND = 6
+const ROUND_INTERVAL_MS = 200
+const ROUNDS_PER_PROCESS_RUN = 40
+const MAX_ANNOUNCES_PER_ROUND = 6
 const SWARM_COUNT = 3
 const PEER_ID_COUNT = 40
 
-export class SimulatedBrowserPeers {
-  private readonly changeRing: ChangeRing
-  private readonly random: Random
-  private readonly dependencies: {
-    readonly clock: MemberClock
-    readonly sharedServingState: SharedReplicaState
-    readonly ringBuffers: FrontEndRingBuffers
-  }
-  private scheduledRoundCount = 0
+type Dependencies = Pick<FrontEndDependencies, 'clock' | 'store' | 'sharedServingState' | 'ringBuffers'> &
+  Pick<WebTrackerOptions, 'localMember' | 'seed'>
 
-  constructor(parts: SimulatedBrowserPeers['dependencies'], seed: number) {
-    this.dependencies = parts
-    this.random = new Random(seed)
-    this.changeRing = new ChangeRing(parts.ringBuffers.changeRingBuffer)
-    this.scheduleNextRound()
-  }
-
-  private scheduleNextRound(): void {
-    if (this.scheduledRoundCount++ < CHANGE_ROUNDS_PER_PROCESS_RUN)
-      this.dependencies.clock.after(CHANGE_ROUND_INTERVAL_MS, () => this.submitRandomPeerChanges())
-  }
-
-  private submitRandomPeerChanges(): void {
-    const { changeRing, random } = this
-    const { clock, sharedServingState } = this.dependencies
-    const canSubmit = sharedServingState.canServeReads(clock.now())
-    for (let n = canSubmit ? random.below(MAX_CHANGES_PER_ROUND) : 0; n > 0; n--) {
-      const record = changeRing.words.subarray(
-        changeRing.at(changeRing.tail),
-        changeRing.at(changeRing.tail) + WORDS_PER_CHANGE_RECORD,
-      )
-      record.fill(0)
-      if (random.chance(0.02)) record[0] = KIND_REMOVE_MEMBER_WEB_PEERS
-      else {
-        const flags = (random.chance(0.5) ? SEEDER_FLAG : 0) | (random.chance(0.2) ? COMPLETED_EVENT_FLAG : 0)
-        const leaves = random.chance(0.3)
-        const infoHash = new Uint8Array(20).fill(0xb0 + random.below(SWARM_COUNT))
-        const peerId = new Uint8Array(20).fill(random.below(PEER_ID_COUNT))
-        writeWebChangeRecord(
-          record,
-          leaves ? KIND_REMOVE_PEER : KIND_PUT_PEER,
-          leaves ? 0 : flags,
-          peerId,
-          infoHash,
-        )
+export function startBrowsers({ clock, sharedServingState, ringBuffers, ...options }: Dependencies): void {
+  const random = new Random(~options.seed)
+  const tracker = new WebTracker({
+    store: options.store,
+    seed: options.seed,
+    localMember: options.localMember,
+    servingState: sharedServingState,
+    changeRingBuffers: ringBuffers,
+    requestTimeoutMs: REQUEST_TIMEOUT_MS,
+    maxAwaitingLeader: MAX_ANNOUNCES_PER_ROUND,
+    counts: createWebCounts(),
+    registry: new PeerRegistry(),
+    sendToReplica: () => {},
+  })
+  const clients = Array.from({ length: PEER_ID_COUNT }, connect)
+  const runRound = (round: number): void => {
+    const nowMs = clock.now()
+    tracker.respondAfterCommits(nowMs)
+    for (let n = random.below(MAX_ANNOUNCES_PER_ROUND); n > 0; n--) {
+      const peer = random.below(PEER_ID_COUNT)
+      const announce = {
+        action: 'announce',
+        info_hash: String.fromCharCode(0xb0 + random.below(SWARM_COUNT)).repeat(20),
+        peer_id: String.fromCharCode(peer).repeat(20),
+        left: random.below(2),
+        event: random.pick([undefined, 'started', 'completed', 'stopped']),
       }
-      changeRing.append(clock.now())
+      tracker.handleMessage(clients[peer]!, JSON.stringify(announce), nowMs)
+      if (!random.chance(0.15)) continue
+      tracker.onClientClosed(Object.assign(clients[peer]!, { isClosed: true }))
+      clients[peer] = connect()
     }
-    if (changeRing.readableCount() > 0 || canSubmit) {
-      changeRing.publishToConsumer()
-      sharedServingState.wakeReplicaThread()
-    }
-    this.scheduleNextRound()
+    tracker.runPeriodicChecks(nowMs)
+    tracker.refreshPeers(nowMs)
+    const stops = random.chance(0.02)
+    if (stops) tracker.stop(nowMs)
+    tracker.pendingChanges.publishToReplicaThread(sharedServingState)
+    if (!stops && round < ROUNDS_PER_PROCESS_RUN) clock.after(ROUND_INTERVAL_MS, () => runRound(round + 1))
   }
+  clock.after(ROUND_INTERVAL_MS, () => runRound(1))
 }
+
+const connect = (): Client => ({
+  from: { v6: false, words: Int32Array.of(0x01010101, 0, 0, 0) },
+  isClosed: false,
+  credential: new PresentedCredential(),
+  announcedPeers: new Set(),
+  send: () => true,
+})

@@ -42,7 +42,11 @@ const EXPECTED_VIOLATIONS: Record<
   'skips-entries': [/counted \d+ seeders|is missing|is not in the reference model/],
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],
   // A rolled-back member may also cause 'no progress': the leader never resends the entries that it lost.
-  'admits-copies': [/older copy of its disk|copy of m\d|runs from a copied disk|no progress/, ['rollBack']],
+  // If it commits a batch first, the checkers report that batch, because they know no process of a copy.
+  'admits-copies': [
+    /older copy of its disk|copy of m\d|runs from a copied disk|unknown member process|no progress/,
+    ['rollBack'],
+  ],
   'records-copy-address': [/at the address of a copy/, ['duplicate'], { memberCount: 5 }],
   'rejects-members': [/was notified of its removal but is still a member/],
   'skips-event-commit': [/lost update/],

@@ -20,7 +20,7 @@ import type { Store } from '../swarm/table/store.ts'
 import { allocateFrontEndRings, type FrontEndRingBuffers } from '../threads/producer.ts'
 import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
-import { SimulatedBrowserPeers } from './browsers.ts'
+import { startBrowsers } from './browsers.ts'
 import { InvariantCheckers } from './checkers.ts'
 import { Connections } from './connections.ts'
 import { simulatedLogDisk } from './env/disk.ts'
@@ -396,7 +396,7 @@ export class Cluster {
   ): void {
     const seed = this.memberSeedGenerator.nextUint32() | 0
     const shared = { ...this.options, clock: node.clock, store, sharedServingState, seed }
-    new SimulatedBrowserPeers({ ...shared, ringBuffers: browserRings }, ~seed)
+    startBrowsers({ ...shared, ringBuffers: browserRings, localMember: node.member!.localMember })
     node.frontEnd = new FrontEnd({
       ...shared,
       ringBuffers: udpRings,

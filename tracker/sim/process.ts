@@ -57,6 +57,10 @@ export class SimulatedProcess {
   get memberId(): number {
     return this.components?.identity.memberId ?? 0
   }
+  /** Identifies this run of the member. It is valid once the table is open. */
+  get localMember(): { id: number; incarnation: number } {
+    return { id: this.memberId, incarnation: this.components!.incarnation }
+  }
   /** True if the member has won an election. `isLeader` also requires an applied entry of its term. */
   get hasRaftLeaderRole(): boolean {
     return this.components?.member.replica.status.role === 'leader'

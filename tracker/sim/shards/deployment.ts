@@ -1,11 +1,12 @@
-// A simulated deployment. Its replicas run the production shard controller and state machine. Raft is
-// replaced by its contract: each shard has one log, a proposal may commit although its leader fails, replicas
-// apply the log late, and a deposed leader does not know it for a while. Calls can be lost, delayed and
-// repeated.
+// A simulated deployment. Its replicas run the production shard controller, state machine and announce
+// pipeline. Raft is replaced by its contract: each shard has one log, a proposal may commit although its
+// leader fails, replicas apply the log late, and a deposed leader does not know it for a while. Calls can be
+// lost, delayed and repeated.
 
 import { setImmediate } from 'node:timers/promises'
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
+import { AnnouncePipeline } from '../../announce/pipeline.ts'
 import type { ShardCall, ShardResponse } from '../../shard/control/calls.ts'
 import { ShardController } from '../../shard/control/controller.ts'
 import { SMALL_LIMITS } from '../../swarm/accounting/site.case.ts'
@@ -19,6 +20,8 @@ import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocateTableBuffers, type StoreBuffers } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { BUFFER_NAMES, Store } from '../../swarm/table/store.ts'
+import { allocateWordRingBuffer, WordRing } from '../../threads/ring.ts'
+import { allocateSharedStateBuffer, SERVING, SharedReplicaState } from '../../threads/state.ts'
 
 const LIMITS = { ...SMALL_LIMITS, details: true }
 const TIMEOUT_MS = 3000
@@ -42,6 +45,8 @@ export class SimReplica {
   readonly store: Store
   readonly routes: ShardRoutes
   readonly applier: EntryApplier
+  private readonly servingState = new SharedReplicaState(allocateSharedStateBuffer())
+  private pipeline: AnnouncePipeline | null = null
   /** Null while the process is down. */
   controller: ShardController | null = null
   appliedCount = 0
@@ -67,6 +72,23 @@ export class SimReplica {
 
   get isConnected(): boolean {
     return this.controller !== null && !this.isCutFromOwnShard
+  }
+
+  /** Returns the announce pipeline, ready for a request. A connected replica that may serve has a lease. */
+  beginRequest(): AnnouncePipeline {
+    const { store, servingState } = this
+    this.pipeline ??= new AnnouncePipeline({
+      store,
+      servingState,
+      commitQueue: { capacity: 1, usedSlotCount: 0 },
+      peerRefreshRing: new WordRing(allocateWordRingBuffer(64)),
+      requestTimeoutMs: TIMEOUT_MS,
+      seed: 1,
+    })
+    servingState.setState(SERVING)
+    servingState.setLeaseUntil(this.isConnected && this.routes.unavailableReason === '' ? Infinity : 0)
+    this.pipeline.beginBatch(this.shard.deployment.clock.now())
+    return this.pipeline
   }
 
   catchUp(): void {

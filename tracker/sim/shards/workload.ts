@@ -2,6 +2,8 @@
 // transfer feed, and changes of the configuration. The workload records what was acknowledged.
 
 import { readOwnTransfers } from '../../admin/control/accounting.ts'
+import { AWAIT_COMMIT, isSuccess } from '../../announce/outcomes.ts'
+import { AnnounceRequest } from '../../announce/request.ts'
 import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
@@ -15,6 +17,7 @@ import {
 import { toWords } from '../../swarm/slots/commands.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import * as change from '../../swarm/table/change.ts'
+import { APPLIED, MOVED } from '../../threads/outcome.ts'
 import type { SimDeployment, SimReplica } from './deployment.ts'
 
 const TORRENT_COUNT = 8
@@ -145,35 +148,33 @@ export class Workload {
   }
 
   /**
-   * Routes an announce as the front ends do, by possibly stale tables. Resolves with true if it is
-   * acknowledged.
+   * Sends an announce to its owner according to a possibly stale routing table, where the production pipeline
+   * handles it as a forwarded request. Resolves with true if it is acknowledged.
    */
   private async announce(client: Client, infoHash: Int32Array, event: number): Promise<boolean> {
     const { deployment, batchWriter } = this
     const origin = this.pickServingReplica()
     const owner =
       origin && this.replicaOfShard(origin, origin.routes.ownerOf(origin.routes.slotOf(infoHash, 0)))
-    if (
-      !owner?.isConnected ||
-      owner.routes.unavailableReason !== '' ||
-      !owner.routes.servesInfoHash(infoHash, 0)
-    )
-      return false
-    const passkey = findCredentialByName(owner.store, 'passkey', client.user)
-    await deployment.sleep(deployment.random.between(1, 30))
-    const { shard } = owner
-    if (shard.leader === null || passkey === null) return false
-    batchWriter.beginBatch(MEMBER_ID, 1, shard.learner.applier.lastBatch(MEMBER_ID).number + 1)
-    batchWriter.addChanges(
-      0,
-      { words: changeRecordOf(client, infoHash, event, passkey.number), at: () => 0 },
-      0,
-      1,
-    )
-    shard.commit(batchEntry(0, [batchWriter.bytes()]))
-    if (shard.learner.wasLastChangeMoved || !owner.isConnected) return false
-    this.acknowledgedAnnounces++
-    return true
+    const passkey = origin && findCredentialByName(origin.store, 'passkey', client.user)
+    if (!owner || !passkey) return false
+    const words = changeRecordOf(client, infoHash, event, passkey.number)
+    const request = new AnnounceRequest(words, new Uint16Array(0), 0)
+    request.arrivedMs = deployment.clock.now()
+    let result = owner.beginRequest().announce(request)
+    if (result === AWAIT_COMMIT) {
+      await deployment.sleep(deployment.random.between(1, 30))
+      const { shard } = owner
+      if (shard.leader === null) return false
+      batchWriter.beginBatch(MEMBER_ID, 1, shard.learner.applier.lastBatch(MEMBER_ID).number + 1)
+      batchWriter.addChanges(0, { words, at: () => 0 }, 0, 1)
+      shard.commit(batchEntry(0, [batchWriter.bytes()]))
+      if (!owner.isConnected) return false
+      owner.catchUp()
+      result = owner.beginRequest().afterCommit(request, owner.wasLastChangeMoved ? MOVED : APPLIED)
+    }
+    if (isSuccess(result)) this.acknowledgedAnnounces++
+    return isSuccess(result)
   }
 
   private pickServingReplica(): SimReplica | null {
