@@ -1,4 +1,4 @@
-// Tests that colliding tags of passkey clients evict nobody. testdata/moves.txt covers the other clients.
+// Tests that colliding tags of passkey clients evict no peer. testdata/moves.txt covers the other clients.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
