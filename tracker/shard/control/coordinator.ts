@@ -75,10 +75,13 @@ export class Coordinator {
     return moves
   }
 
-  /** Ends finished plans, and takes removed shards through their phases. */
+  /** Reassigns lost slots, ends finished plans, and takes removed shards through their phases. */
   async advance(): Promise<void> {
     const { node } = this
     await this.register(node.ownGossip())
+    // A shard that was unreachable during a forced removal may have released slots to the removed shard.
+    const removed = plan.shardsInPhase(node.routes.topology()!, 'removed')
+    if (removed.some((id) => node.routes.owners().includes(id))) await this.reassignLostSlots([])
     const isChanging = node.routes.shards().some(({ phase }) => phase === 'draining' || phase === 'retiring')
     if (!isChanging && node.routes.topology()?.plan.length === 0) return
     await this.changeTopology((topology) => {
@@ -159,17 +162,24 @@ export class Coordinator {
         'precondition',
         `shard ${running.shard} is running at ${running.address}, so remove it without --force to keep its data`,
       )
+    return lost.length === 0 ? [] : await this.reassignLostSlots(lost)
+  }
+
+  /** Marks the shards `lost` as removed, and gives the slots of all removed shards to the active ones. */
+  private async reassignLostSlots(lost: readonly number[]): Promise<SlotMove[]> {
+    const { node } = this
     let moves: SlotMove[] = []
     const slotWords: number[] = []
     await this.changeTopology((topology) => {
       const owners = node.routes.owners()
       const next = plan.withEvenPlacement(plan.withShards(topology, lost, { phase: 'removed' }), owners)
-      moves = slotMovesOf(next.plan, owners).filter(({ from }) => lost.includes(from))
+      const removed = plan.shardsInPhase(next, 'removed')
+      moves = slotMovesOf(next.plan, owners).filter(({ from }) => removed.includes(from))
       // The new epoch skips one, which the lost shard may have started without telling anyone.
       for (const { to, slots } of moves)
         for (const slot of slots)
           slotWords.push(slot, (((node.routes.slotWords()[slot]! >> EPOCH_SHIFT) + 2) << EPOCH_SHIFT) | to)
-      return lost.length === 0 ? topology : next
+      return next
     }, slotWords)
     return moves
   }
@@ -203,7 +213,7 @@ export class Coordinator {
     const run = async (): Promise<void> => {
       const current = node.routes.topology() ?? this.firstTopology()
       const changed = await change(current)
-      if (JSON.stringify(changed) === JSON.stringify(current)) return
+      if (slotWords.length === 0 && JSON.stringify(changed) === JSON.stringify(current)) return
       const topology = { ...changed, version: current.version + 1 }
       const json = JSON.stringify(topology)
       if (Buffer.byteLength(json) > MAX_TOPOLOGY_BYTES)

@@ -266,3 +266,26 @@ test('a backup of a shard contains neither the ring key nor the routing table', 
   const routes = new ShardRoutes(await loadTableFromChunks(backup()))
   assert.deepEqual([routes.isSharded, routes.topology()], [false, null])
 })
+
+test('slots that reached a lost shard unknown to the coordinator get a new owner after its removal', async () => {
+  const scenario = new Scenario()
+  const [source, lost] = [await scenario.add(1), await scenario.add(2)]
+  const cut = (shard: SimShard, isCut: boolean): void => {
+    for (const replica of shard.replicas) replica.isCutFromOtherShards = isCut
+  }
+  // Both shards are cut off just before shard 1 commits the release of its slots to shard 2.
+  const before = scenario.routes.owners()
+  scenario.onStep = (step) => {
+    if (step !== 'before release' || source.leader?.routes.state().outgoing?.to !== 2) return
+    for (const shard of [source, lost]) cut(shard, true)
+    scenario.onStep = () => {}
+  }
+  await scenario.request({ action: 'remove', shards: [1], force: false })
+  await scenario.until(() =>
+    source.learner.routes.owners().some((owner, i) => owner === 2 && before[i] === 1),
+  )
+  await scenario.request({ action: 'remove', shards: [2], force: true })
+  cut(source, false)
+  await scenario.until(() => findShard(scenario.routes.topology(), 1)!.phase === 'removed')
+  await scenario.until(() => scenario.routes.owners().every((_, slot) => scenario.routes.serves(slot)))
+})
