@@ -6,6 +6,7 @@ import { randomUUID } from 'node:crypto'
 import { encodeBackup } from '../replica/snapshot/backup-file.ts'
 import type { BootstrapRecord } from '../swarm/entries/entry.ts'
 import { chunkWithoutSecrets } from '../swarm/machine/backup-conversion.ts'
+import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
 import { monotonicMs } from '../threads/state.ts'
 import type { ReplicaComponents } from './components.ts'
 import type { StartedBackup } from './messages.ts'
@@ -56,6 +57,7 @@ export class BackupStreams {
         open,
         (chunk) => chunkWithoutSecrets(chunk, { keepCredentials: includeCredentials }),
         includeCredentials,
+        coverageOf(new ShardRoutes(this.components.swarmTable)),
       ),
     )
     const id = randomUUID()
@@ -92,6 +94,13 @@ export class BackupStreams {
   endAllBackups(): void {
     for (const id of [...this.openBackups.keys()]) this.endBackup(id)
   }
+}
+
+function coverageOf(routes: ShardRoutes) {
+  const topology = routes.topology()
+  if (topology === null) return {}
+  const missingShards = [...new Set(routes.owners())].filter((id) => id !== routes.localShard)
+  return { deploymentId: topology.deploymentId, missingShards: missingShards.sort((a, b) => a - b) }
 }
 
 async function* coalesceChunks(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {

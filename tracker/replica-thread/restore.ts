@@ -8,6 +8,7 @@ import type { LogStore } from '../replica/log/log.ts'
 import { memberIdFromRandomWords } from '../replica/membership/bootstrap/decide.ts'
 import { type BackupRestore, BootstrapError } from '../replica/membership/bootstrap/flow.ts'
 import {
+  describeMissingShards,
   NO_CREDENTIALS_WARNING,
   readFileAsStream,
   restoreBackup,
@@ -36,6 +37,8 @@ export function createRestoreStep(
     })
     const tooLarge = capacityError((header.bootstrapRecord as BootstrapRecord).limits)
     if (tooLarge !== null) throw new BootstrapError(`--restore-from ${backupFilePath}: ${tooLarge}`)
+    const missing = describeMissingShards(header)
+    if (missing !== null) warn(`--restore-from ${backupFilePath}: ${missing}`)
     if (!header.hasCredentials) warn(`--restore-from ${backupFilePath}: ${NO_CREDENTIALS_WARNING}`)
     const words = new Int32Array(new Uint8Array(randomBytes(48)).buffer)
     const memberId = memberIdFromRandomWords(words[10]!, words[11]!)

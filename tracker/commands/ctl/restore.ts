@@ -1,6 +1,6 @@
 // Implements `skep ctl snapshot restore`, which replaces a running cluster's swarms with those in a backup
 // file, or bootstraps a new cluster from it in an empty data directory. It first prints what would be lost.
-// The file must be intact, and a non-empty cluster is replaced only if its ID is confirmed.
+// The file must be intact and fit, and a non-empty cluster is replaced only if its ID is confirmed.
 
 import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync, statSync } from 'node:fs'
@@ -19,6 +19,7 @@ import { notLeaderMessage } from '../../replica/membership/requests.ts'
 import {
   BackupDamaged,
   type BackupHeader,
+  describeMissingShards,
   NO_CREDENTIALS_WARNING,
   readFileAsStream,
   restoreBackup,
@@ -26,16 +27,16 @@ import {
   verifyBackupFile,
 } from '../../replica/snapshot/backup-file.ts'
 import { prepareDataDir } from '../../replica-thread/data-dir.ts'
-import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import {
   loadTableFromChunks,
   newRestoredClusterIdentity,
   rehashTable,
 } from '../../swarm/machine/backup-conversion.ts'
 import { type RestoreDifference, restoreDifference } from '../../swarm/snapshot/difference.ts'
-import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
+import { restoreChunksOf, sortedTorrentOffsets } from '../../swarm/snapshot/restore-chunks.ts'
+import { findRestoreShortfall } from '../../swarm/snapshot/trial.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { randomHashKey } from './shard-backup.ts'
+import { randomHashKey, shardOfBackup } from './shard-backup.ts'
 import { atShard, findShardLeaders, hasOtherShards } from './shard-leaders.ts'
 import type { CtlContext } from './subcommand.ts'
 
@@ -46,6 +47,7 @@ import type { CtlContext } from './subcommand.ts'
 const FREE_DISK_TO_BACKUP_SIZE_RATIO = 3
 /** Maximum number of torrents for which the restore preview lists the peers that would be removed. */
 const MAX_TORRENTS_IN_PREVIEW = 10
+const TORRENTS_PER_LOCATE_CALL = 2000
 const CREDENTIALS_NOT_RESTORED_WARNING =
   'warning: a running cluster keeps its own passkeys, client keys and tokens, and all others are invalid in it; ' +
   'to move credentials, restore a backup from --with-credentials into an empty --data-dir'
@@ -59,17 +61,11 @@ export async function readBackupHeader(file: string): Promise<BackupHeader> {
   }
 }
 
-/** Returns the shard that wrote a backup. A backup of all shards counts as one of shard 0. */
-export const shardOfBackup = ({ bootstrapRecord }: BackupHeader): number =>
-  (bootstrapRecord as BootstrapRecord).shard ?? 0
-
 export async function runRestore(context: CtlContext, file: string): Promise<void> {
   const { options, config, printToStderr, client } = context
   const header = await readBackupHeader(file)
-  if (shardOfBackup(header) !== 0)
-    printToStderr(
-      `warning: ${file} has only the torrents of shard ${shardOfBackup(header)}; skep ctl snapshot merge combines the backups of all shards`,
-    )
+  const missing = describeMissingShards(header)
+  if (missing !== null) printToStderr(`warning: ${missing}`)
   const running = options.dryRun === true || options.yesReplace !== undefined
   if (running) return await restoreIntoRunningCluster(context, file, header, await client.status({}))
   if (isEmptyOrMissing(config.dataDir)) return await restoreAsNewCluster(context, file, header)
@@ -106,6 +102,11 @@ async function restoreIntoRunningCluster(
     targets.push({ ...leader, status: await atShard(leader.id, leader.client.status({})) })
   if (header.hasCredentials || header.clusterId !== targets[0]!.status.raft?.clusterId)
     printToStderr(CREDENTIALS_NOT_RESTORED_WARNING)
+  const isEmpty = targets.every((target) => (target.status.table?.torrents ?? 0n) === 0n)
+  if (!isEmpty && (describeMissingShards(header) !== null || shardOfBackup(header) !== 0))
+    throw new ExitError(
+      'nothing was changed: a backup of only some shards would delete the torrents of the others',
+    )
   const next = await loadBackupTable(file)
   const current = await Promise.all(
     targets.map((target) =>
@@ -113,7 +114,7 @@ async function restoreIntoRunningCluster(
     ),
   )
   const difference = restoreDifference(current, next, MAX_TORRENTS_IN_PREVIEW)
-  const isEmpty = targets.every((target) => (target.status.table?.torrents ?? 0n) === 0n)
+  await assertBackupFits(targets, current, next)
   const dry = options.dryRun === true || (id === undefined && !isEmpty)
   if (dry && json) printResult({ file, clusterId, replaced: false, ...difference })
   else if (!json) print(describeDifference(difference))
@@ -130,6 +131,26 @@ async function restoreIntoRunningCluster(
     { file, clusterId, replaced: true, ...difference, ...now },
     `restore complete: the cluster now has ${formatCount(now.torrents, 'torrent')} and ${formatCount(now.peers, 'peer')}`,
   )
+}
+
+/** Tries the restore on a copy of each target's table. `current` has these tables in the same order. */
+async function assertBackupFits(targets: readonly RestoreTarget[], current: readonly Store[], next: Store) {
+  const owners: number[] = []
+  const offsets = sortedTorrentOffsets(next)
+  for (let first = 0; targets.length > 1 && first < offsets.length; first += TORRENTS_PER_LOCATE_CALL) {
+    const hashes = offsets
+      .slice(first, first + TORRENTS_PER_LOCATE_CALL)
+      .map((k) => new Uint8Array(next.torrentRecords.buffer, k * 4, 20))
+    owners.push(...(await targets[0]!.client.locateTorrent({ infoHash: Buffer.concat(hashes) })).shards)
+  }
+  for (const [i, { id }] of targets.entries()) {
+    const own = offsets.filter((_, n) => (owners[n] ?? id) === id)
+    const shortfall = findRestoreShortfall(rehashTable(current[i]!, randomHashKey()), next, own)
+    if (shortfall !== null)
+      throw new ExitError(
+        `nothing was changed: ${targets.length === 1 ? 'the cluster' : `shard ${id}`} has no room for ${shortfall} of the backup; add a shard, or restore into a new cluster with more --memory`,
+      )
+  }
 }
 
 function whyRestoreMustWait({ raft, disk }: StatusResponse, file: string): string | null {

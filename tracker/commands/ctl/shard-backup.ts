@@ -21,6 +21,10 @@ type LoadedBackup = { readonly header: BackupHeader; readonly table: Store }
 /** Returns a hash key for a backup's table. No cluster uses it, so the file may contain it. */
 export const randomHashKey = (): HashKey => [...crypto.getRandomValues(new Int32Array(4))]
 
+/** Returns the shard that wrote a backup. A backup of all shards counts as one of shard 0. */
+export const shardOfBackup = ({ bootstrapRecord }: BackupHeader): number =>
+  (bootstrapRecord as BootstrapRecord).shard ?? 0
+
 export async function loadBackup(pieces: AsyncIterable<Uint8Array>): Promise<LoadedBackup> {
   const { header, chunks } = await openBackup(pieces)
   return { header, table: await loadTableFromChunks(chunks) }
@@ -56,8 +60,10 @@ export async function* mergeBackups(backups: readonly LoadedBackup[]): AsyncGene
     limits: merged.buffers.limits,
   }
   const bytes = backups.reduce((sum, backup) => sum + backup.header.bytes, 0)
+  const included = backups.map((backup) => shardOfBackup(backup.header))
+  const missingShards = (header.missingShards ?? []).filter((id) => !included.includes(id))
   const chunks = async function* () {
     yield* takeSnapshot(merged).chunks()
   }
-  yield* encodeBackupWithChecksum({ ...header, bytes, bootstrapRecord }, chunks())
+  yield* encodeBackupWithChecksum({ ...header, bytes, bootstrapRecord, missingShards }, chunks())
 }

@@ -10,6 +10,7 @@ import { SnapshotResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/clu
 import { backupChunksOf } from '../../admin/client/client.ts'
 import {
   type BackupHeader,
+  describeMissingShards,
   encodeBackupWithChecksum,
   openBackup,
   readFileAsStream,
@@ -20,8 +21,8 @@ import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { rehashSnapshot } from '../../swarm/machine/backup-conversion.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { protoJson } from './format.ts'
-import { readBackupHeader, runRestore, shardOfBackup } from './restore.ts'
-import { backupOfAllShards, loadBackup, mergeBackups, randomHashKey } from './shard-backup.ts'
+import { readBackupHeader, runRestore } from './restore.ts'
+import { backupOfAllShards, loadBackup, mergeBackups, randomHashKey, shardOfBackup } from './shard-backup.ts'
 import { hasOtherShards } from './shard-leaders.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './subcommand.ts'
 
@@ -113,6 +114,10 @@ async function mergeBackupFiles(context: CtlContext, file: string, parts: string
       `snapshot merge needs one backup of each shard, starting with shard 0, but these are of shards ${shards.join(', ')}`,
     )
   const backups = await Promise.all(parts.map((part) => loadBackup(readFileAsStream(part))))
+  const { clusterId } = backups[0]!.header
+  const foreign = backups.findIndex(({ header }) => (header.deploymentId ?? clusterId) !== clusterId)
+  if (foreign >= 0)
+    throw new UsageError(`snapshot merge: ${parts[foreign]} is from another deployment than ${parts[0]}`)
   return await saveBackup(context, file, mergeBackups(backups))
 }
 
@@ -145,13 +150,12 @@ async function* rehashBackup(source: AsyncIterable<Uint8Array>): AsyncGenerator<
 }
 
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
-function describeBackup(
-  { clusterId, index, bootstrapRecord, hasCredentials }: BackupHeader,
-  fileBytes: number,
-): string {
+function describeBackup(header: BackupHeader, fileBytes: number): string {
+  const { clusterId, index, bootstrapRecord, hasCredentials } = header
+  const missing = describeMissingShards(header)
   const { limits } = bootstrapRecord as BootstrapRecord
   const capacity = `${formatCount(limits.torrents, 'torrent')} and ${formatCount(limits.pages4 * UNITS_PER_PAGE, 'IPv4 peer')}`
-  return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}, ${hasCredentials ? 'with' : 'without'} credentials`
+  return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}, ${hasCredentials ? 'with' : 'without'} credentials${missing === null ? '' : `\nwarning: ${missing}`}`
 }
 
 async function checkBackup({ printResult }: CtlContext, file: string): Promise<void> {

@@ -34,7 +34,16 @@ export type BackupHeader = {
   readonly bootstrapRecord: unknown
   /** True if the file has the signing keys and the hashes of tokens and imported passkeys. */
   readonly hasCredentials: boolean
+  /** Only in the backup of a shard: the cluster ID of shard 0, and the shards whose torrents the file lacks. */
+  readonly deploymentId?: string
+  readonly missingShards?: readonly number[]
 }
+
+/** Returns a message if the backup lacks the torrents of some shards, or else null. */
+export const describeMissingShards = ({ missingShards = [] }: BackupHeader): string | null =>
+  missingShards.length === 0
+    ? null
+    : `the backup lacks the torrents of shard ${missingShards.join(' and shard ')}; skep ctl snapshot merge combines the backups of all shards`
 
 /** The warning for a new cluster that is bootstrapped from a backup without credentials. */
 export const NO_CREDENTIALS_WARNING =
@@ -59,10 +68,11 @@ export async function* encodeBackup(
   bootstrapRecord: unknown,
   strip: (chunk: Uint8Array) => Uint8Array,
   hasCredentials = false,
+  coverage: Pick<BackupHeader, 'deploymentId' | 'missingShards'> = {},
 ): AsyncGenerator<Uint8Array> {
   const { index, term, bytes } = record
   yield* encodeBackupWithChecksum(
-    { clusterId, index, term, bytes, bootstrapRecord, hasCredentials },
+    { clusterId, index, term, bytes, bootstrapRecord, hasCredentials, ...coverage },
     snapshotChunksWithoutSecrets(log, record, strip),
   )
 }

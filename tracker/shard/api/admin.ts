@@ -123,18 +123,22 @@ export class ShardAdmin {
 
   locate(infoHash: Uint8Array): MessageInitShape<typeof proto.LocateTorrentResponseSchema> {
     const { routes } = this
-    if (infoHash.length !== INFO_HASH_BYTES)
+    if (infoHash.length === 0 || infoHash.length % INFO_HASH_BYTES !== 0)
       throw new ConnectError(
         `info_hash must have ${INFO_HASH_BYTES} bytes, not ${infoHash.length}`,
         Code.InvalidArgument,
       )
     if (!routes.isSharded) return { shard: CONFIG_SHARD }
     const topology = this.requireTopology()
-    const slot = routes.slotOf(toWords(infoHash), 0)
+    const words = toWords(infoHash)
+    const shards = Array.from({ length: words.length / 5 }, (_, i) =>
+      routes.ownerOf(routes.slotOf(words, i * 5)),
+    )
+    const slot = routes.slotOf(words, 0)
     const shard = routes.ownerOf(slot)
     const move = topology.plan.find(({ to, slots }) => to !== shard && slots.includes(slot))
     const addresses = [...(findShard(topology, shard)?.addresses ?? [])]
-    return { slot, shard, addresses, ...(move === undefined ? {} : { movingTo: move.to }) }
+    return { slot, shard, shards, addresses, ...(move === undefined ? {} : { movingTo: move.to }) }
   }
 
   /** Returns the leader of shard 0, or null if there are no other shards or it is unreachable. */

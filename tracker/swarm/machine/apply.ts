@@ -429,7 +429,10 @@ export class EntryApplier {
    */
   private applyRestore(chunks: number, low: number, high: number, onlyEmpty: boolean): void {
     const { restoreStaging, store } = this
-    if (!restoreStaging.hasAllChunksOfRestore(low, high, chunks)) return
+    // An empty backup stages no chunks, so only the ID of the last restore shows that its entry is repeated.
+    const [lastLow, lastHigh] = store.controlWords.subarray(CTRL_LAST_RESTORE_ID_OFFSET)
+    if (chunks === 0 && (low !== lastLow || high !== lastHigh)) restoreStaging.clear()
+    else if (!restoreStaging.hasAllChunksOfRestore(low, high, chunks)) return
     if (!onlyEmpty || store.torrentCount === 0) {
       replaceSwarms(this.tableWriter, () => restoreStaging.readStagedChunks())
       store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET] = low

@@ -58,9 +58,12 @@ export const wordsPerPeer = (v6: boolean, detailed: boolean): number =>
   (v6 ? 4 : 1) + 2 + (detailed ? PEER_DETAIL_WORDS : 0)
 
 /** Yields the restore chunks of a table, which must not change meanwhile. Each chunk is a new array. */
-export function* restoreChunksOf(store: Store): Generator<Int32Array<ArrayBuffer>> {
+export function* restoreChunksOf(
+  store: Store,
+  torrentOffsets = sortedTorrentOffsets(store),
+): Generator<Int32Array<ArrayBuffer>> {
   const writer = new RestoreChunkWriter(store)
-  for (const k of sortedTorrentOffsets(store)) yield* writer.writeTorrent(k)
+  for (const k of torrentOffsets) yield* writer.writeTorrent(k)
   yield* writer.flushChunk()
 }
 

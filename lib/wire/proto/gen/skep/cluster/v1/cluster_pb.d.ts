@@ -3123,7 +3123,7 @@ export declare const CancelMigrationsResponseSchema: GenMessage<CancelMigrations
  */
 export declare type LocateTorrentRequest = Message<"skep.cluster.v1.LocateTorrentRequest"> & {
   /**
-   * 20 bytes.
+   * 20 bytes, or several info_hashes one after the other.
    *
    * @generated from field: bytes info_hash = 1;
    */
@@ -3165,6 +3165,13 @@ export declare type LocateTorrentResponse = Message<"skep.cluster.v1.LocateTorre
    * @generated from field: repeated string addresses = 4;
    */
   addresses: string[];
+
+  /**
+   * The shard of each info_hash, if there are shards. The other fields describe the first info_hash.
+   *
+   * @generated from field: repeated uint32 shards = 5;
+   */
+  shards: number[];
 };
 
 /**
