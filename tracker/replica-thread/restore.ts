@@ -12,35 +12,33 @@ import {
   NO_CREDENTIALS_WARNING,
   readFileAsStream,
   restoreBackup,
+  snapshotChunksInBackup,
   verifyBackupFile,
 } from '../replica/snapshot/backup-file.ts'
-import type { BootstrapRecord } from '../swarm/entries/entry.ts'
-import { newRestoredClusterIdentity } from '../swarm/machine/backup-conversion.ts'
-import type { TableLimits } from '../swarm/table/layout.ts'
+import { loadTableFromChunks, newRestoredClusterIdentity } from '../swarm/machine/backup-conversion.ts'
+import { resizeTable } from '../swarm/machine/merge.ts'
 import type { ReplicaOptions } from './messages.ts'
 
-/**
- * Creates the restore step for `file`. `capacityError` returns the reason why a table with the given limits
- * does not fit, or null if it fits.
- */
+/** Creates the restore step for a backup file. The new cluster gets the capacity of `--memory`. */
 export function createRestoreStep(
   backupFilePath: string,
-  { name, cluster }: Pick<ReplicaOptions, 'name' | 'cluster'>,
+  { name, cluster, memoryBytes }: Pick<ReplicaOptions, 'name' | 'cluster' | 'memoryBytes'>,
   log: LogStore,
-  capacityError: (limits: TableLimits) => string | null,
   warn: (message: string) => void,
 ): BackupRestore {
   const openBackupStream = () => readFileAsStream(backupFilePath)
   const begin: BackupRestore['restoreBackup'] = async () => {
-    const header = await verifyBackupFile(openBackupStream()).catch((error: unknown) => {
+    const fail = (error: unknown): never => {
       throw new BootstrapError(`--restore-from ${backupFilePath}: ${describeFileError(error)}`)
-    })
-    const tooLarge = capacityError((header.bootstrapRecord as BootstrapRecord).limits)
-    if (tooLarge !== null) throw new BootstrapError(`--restore-from ${backupFilePath}: ${tooLarge}`)
+    }
+    const header = await verifyBackupFile(openBackupStream()).catch(fail)
     const missing = describeMissingShards(header)
     if (missing !== null) warn(`--restore-from ${backupFilePath}: ${missing}`)
     if (!header.hasCredentials) warn(`--restore-from ${backupFilePath}: ${NO_CREDENTIALS_WARNING}`)
     const words = new Int32Array(new Uint8Array(randomBytes(48)).buffer)
+    const table = await loadTableFromChunks(snapshotChunksInBackup(openBackupStream()))
+      .then((backup) => resizeTable(backup, memoryBytes, [...words.subarray(6, 10)]))
+      .catch(fail)
     const memberId = memberIdFromRandomWords(words[10]!, words[11]!)
     const own = {
       log,
@@ -49,7 +47,7 @@ export function createRestoreStep(
       memberId,
       openBackupStream,
     }
-    return await restoreBackup({ ...newRestoredClusterIdentity(words), ...own })
+    return await restoreBackup({ ...newRestoredClusterIdentity(words, table), ...own })
   }
   return { backupFilePath, restoreBackup: begin }
 }

@@ -98,7 +98,7 @@ function createBootstrap(
       findShardMismatch(record as BootstrapRecord, shard) ??
       capacityError((record as BootstrapRecord).limits),
     restore: options.restoreFrom
-      ? createRestoreStep(options.restoreFrom, options, log, capacityError, (message) =>
+      ? createRestoreStep(options.restoreFrom, options, log, (message) =>
           emitToMainThread({ kind: 'warning', message }),
         )
       : null,
@@ -123,7 +123,7 @@ const findCapacityError = (required: TableLimits, memoryBytes: number): string |
     if (available[name] < required[name])
       return (
         `this cluster was bootstrapped with capacity for ${required.torrents} torrents and ${required.pages4 * 64} IPv4 peers; ` +
-        `--memory ${Math.floor(memoryBytes / 2 ** 20)}MiB is too small: use at least the value from bootstrap`
+        `--memory ${Math.floor(memoryBytes / 2 ** 20)}MiB is too small: use at least the value from bootstrap, or restore a backup into a new cluster`
       )
   return null
 }

@@ -17,7 +17,7 @@ import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
 import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
 import { KIND_PUT_PEER } from '../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'
-import { createTempDir } from './process.case.ts'
+import { createTempDir, ctl as runCtl, startServingTracker } from './process.case.ts'
 
 /** Writes a backup of a table of 256 MiB with this number of torrents, each with one peer. */
 async function writeBackupOf(file: string, torrents: number): Promise<string> {
@@ -101,3 +101,24 @@ for (const shards of [1, 3])
     }
     assert.match(await restore(await writeBackupOf(join(dir, 'empty'), 0)), /^0 .*has 0 torrents/s)
   })
+
+test('a new cluster gets a lower --memory than its backup, if the data fits', async (t) => {
+  const dir = createTempDir(t)
+  const [small, large] = [
+    await writeBackupOf(join(dir, 'small'), 100),
+    await writeBackupOf(join(dir, 'large'), 60_000),
+  ]
+  const restore = (file: string) =>
+    runCtl('snapshot', 'restore', file, `--data-dir=${dir}/a`, '--memory=16MiB')
+  assert.match(
+    (await restore(large)).text,
+    /--memory 16MiB is too small for the backup, which has 60000 torrents/,
+  )
+  assert.equal((await restore(small)).code, 0)
+  for (const [name, ...flags] of [['a'], ['b', `--restore-from=${small}`]]) {
+    const { control } = await startServingTracker(t, join(dir, name!), '--memory=16MiB', ...flags)
+    const status = await runCtl('status', '--json', `--data-dir=${dir}/${name}`, `--control-port=${control}`)
+    const { table } = JSON.parse(status.text)
+    assert.deepEqual([table.torrents, table.peers, table.torrentsCapacity], ['100', '100', '56623'])
+  }
+})

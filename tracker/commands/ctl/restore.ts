@@ -32,6 +32,7 @@ import {
   newRestoredClusterIdentity,
   rehashTable,
 } from '../../swarm/machine/backup-conversion.ts'
+import { resizeTable } from '../../swarm/machine/merge.ts'
 import { type RestoreDifference, restoreDifference } from '../../swarm/snapshot/difference.ts'
 import { restoreChunksOf, sortedTorrentOffsets } from '../../swarm/snapshot/restore-chunks.ts'
 import { findRestoreShortfall } from '../../swarm/snapshot/trial.ts'
@@ -207,13 +208,16 @@ function describeDifference({ removed, added, kept, torrents, examples }: Restor
 
 /** Bootstraps a single-member cluster in `--data-dir`, with new IDs and keys. */
 async function restoreAsNewCluster(
-  { config, json, print, printToStderr, printResult }: CtlContext,
+  { config, options, json, print, printToStderr, printResult }: CtlContext,
   file: string,
   { hasCredentials }: BackupHeader,
 ): Promise<void> {
   prepareDataDir(config.dataDir)
   try {
-    const done = await writeDataDirFromBackup(config, file)
+    const backup = await loadTableFromChunks(snapshotChunksInBackup(readFileAsStream(file)))
+    const table =
+      options.memory === undefined ? backup : resizeTable(backup, config.memoryBytes, randomHashKey())
+    const done = await writeDataDirFromBackup(config, file, table)
     if (!hasCredentials) printToStderr(`warning: ${NO_CREDENTIALS_WARNING}`)
     if (json) printResult(done)
     else {
@@ -237,13 +241,14 @@ async function restoreAsNewCluster(
 async function writeDataDirFromBackup(
   config: TrackerConfig,
   file: string,
+  table: Store,
 ): Promise<{ clusterId: string; memberId: number; name: string }> {
   const { dataDir, name } = config
   const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
   const log = await openLog(levelDbDisk(join(dataDir, 'replica')))
   try {
     const random = new Int32Array(new Uint8Array(randomBytes(48)).buffer)
-    const identity = newRestoredClusterIdentity(random)
+    const identity = newRestoredClusterIdentity(random, table)
     const memberId = memberIdFromRandomWords(random[10]!, random[11]!)
     const address = advertisedReplicaAddressOf(config) ?? ''
     const chunks = () => readFileAsStream(file)

@@ -10,10 +10,10 @@ import {
 } from '../../replica/snapshot/backup-file.ts'
 import type { BootstrapRecord, HashKey } from '../../swarm/entries/entry.ts'
 import { loadTableFromChunks } from '../../swarm/machine/backup-conversion.ts'
+import { mergeShardTables } from '../../swarm/machine/merge.ts'
 import { takeSnapshot } from '../../swarm/snapshot/snapshot.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { atShard, findShardLeaders } from './shard-leaders.ts'
-import { mergeShardTables } from './shard-merge.ts'
 import type { CtlContext } from './subcommand.ts'
 
 type LoadedBackup = { readonly header: BackupHeader; readonly table: Store }

@@ -53,7 +53,7 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
         'For restore: confirm replacing all swarms of the running cluster with this ID.',
       ],
     ],
-    configKeys: [...CONNECTION_CONFIG_KEYS, 'name', 'replicaAddress'],
+    configKeys: [...CONNECTION_CONFIG_KEYS, 'name', 'replicaAddress', 'memoryBytes'],
     isOffline: ([action]) => action === 'check' || action === 'merge',
     runsWithoutNetworkKey: ([action]) => action === 'restore',
     targetsOneReplica: ([action]) => action !== 'save',

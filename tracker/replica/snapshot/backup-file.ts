@@ -34,7 +34,7 @@ export type BackupHeader = {
   readonly bootstrapRecord: unknown
   /** True if the file has the signing keys and the hashes of tokens and imported passkeys. */
   readonly hasCredentials: boolean
-  /** Only in the backup of a shard: the cluster ID of shard 0, and the shards whose torrents the file lacks. */
+  /** With shards only: the cluster ID of shard 0, and the shards whose torrents the file lacks. */
   readonly deploymentId?: string
   readonly missingShards?: readonly number[]
 }

@@ -119,7 +119,7 @@ export async function* rehashSnapshot(
 
 /**
  * Returns a copy of the table, rebuilt with another hash key. Only a table that never had swarms may get
- * larger `limits`.
+ * other `limits`.
  */
 export function rehashTable(from: Store, hashKey: HashKey, limits = from.buffers.limits): Store {
   const to = new Store(allocateTableBuffers(limits, true))
@@ -138,9 +138,9 @@ export type RestoredClusterIdentity = {
 
 /**
  * Returns the identity of a new cluster that is bootstrapped from a backup, at the highest cluster version.
- * `words` must be ten random words.
+ * `words` must be ten random words. `table` is the backup's table, perhaps resized (merge.ts).
  */
-export function newRestoredClusterIdentity(words: Int32Array): RestoredClusterIdentity {
+export function newRestoredClusterIdentity(words: Int32Array, table: Store): RestoredClusterIdentity {
   const hex = (word: number): string => (word >>> 0).toString(16).padStart(8, '0')
   const clusterId = [...words.subarray(0, 4)].map(hex).join('')
   const idKey = [words[4]!, words[5]!] as const
@@ -151,15 +151,16 @@ export function newRestoredClusterIdentity(words: Int32Array): RestoredClusterId
     clusterVersion,
     convertBootstrapRecord: (original) => {
       const { shard: _shard, ...unsharded } = original as BootstrapRecord
-      return { ...unsharded, clusterId, idKey, hashKey, clusterVersion }
+      return { ...unsharded, clusterId, idKey, hashKey, clusterVersion, limits: table.buffers.limits }
     },
-    convertChunks: (chunks) => snapshotWithNewClusterId(rehashSnapshot(chunks, hashKey), clusterId, idKey),
+    convertChunks: () =>
+      snapshotWithNewClusterId(takeSnapshot(rehashTable(table, hashKey)).chunks(), clusterId, idKey),
   }
 }
 
 /** Yields the chunks with the ID and connection ID key of a new cluster. */
 export async function* snapshotWithNewClusterId(
-  chunks: AsyncIterable<Uint8Array>,
+  chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   clusterId: string,
   idKey: readonly [number, number],
 ): AsyncGenerator<Uint8Array> {

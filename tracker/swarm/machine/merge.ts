@@ -1,15 +1,16 @@
 // Merges the tables of all shards into one, for a backup that any number of shards can restore. The result
 // has shard 0's configuration, all swarms, accounts and sessions, and the sum of the passkey totals. It
-// reuses the records of a migration and of a hand-over.
+// reuses the records of a migration and of a hand-over. A restore changes a table's capacity in the same way.
 
-import type { HashKey } from '../../swarm/entries/entry.ts'
-import { rehashTable } from '../../swarm/machine/backup-conversion.ts'
-import { TableWriter } from '../../swarm/peers/table.ts'
-import { addCredentialTotals } from '../../swarm/slots/hand-over.ts'
-import { capacityOf, exportSlots, fillOf, importChunk, purgeRecords } from '../../swarm/slots/slot-data.ts'
-import { sortedTorrentOffsets } from '../../swarm/snapshot/restore-chunks.ts'
-import * as layout from '../../swarm/table/layout.ts'
-import type { Store } from '../../swarm/table/store.ts'
+import type { HashKey } from '../entries/entry.ts'
+import { TableWriter } from '../peers/table.ts'
+import { addCredentialTotals } from '../slots/hand-over.ts'
+import { capacityOf, exportSlots, fillOf, importChunk, purgeRecords } from '../slots/slot-data.ts'
+import { sortedTorrentOffsets } from '../snapshot/restore-chunks.ts'
+import { ALLOW_LIST, accessListStatus, DENY_LIST } from '../table/access.ts'
+import * as layout from '../table/layout.ts'
+import type { Store } from '../table/store.ts'
+import { rehashTable } from './backup-conversion.ts'
 
 /** The merged table is sized to be at most about this full. */
 const TARGET_FILL = 0.8
@@ -33,6 +34,27 @@ export function mergeShardTables(backups: readonly Store[], hashKey: HashKey): S
     }
     if (JSON.stringify(scaledLimits(limits, 2)) === JSON.stringify(limits)) return null
   }
+}
+
+/**
+ * Returns a backup's table with the capacity of `memoryBytes`. The capacity stays if it is the same,
+ * or if it is smaller and the data is too dense to import. Throws if the data does not fit.
+ */
+export function resizeTable(backup: Store, memoryBytes: number, hashKey: HashKey): Store {
+  const before = backup.buffers.limits
+  const limits = layout.tableLimitsForMemory(memoryBytes, before.details)
+  if (limits.torrents === before.torrents) return backup
+  const table = rehashTable(backup, hashKey)
+  const listed = accessListStatus(table, ALLOW_LIST).entries + accessListStatus(table, DENY_LIST).entries
+  const hybrids = new TableWriter(table).accounting.hybridPairs.table.count
+  if (listed <= limits.access && hybrids <= layout.hybridPairTableLayout(limits).capacity) {
+    const resized = new TableWriter(rehashTable(withoutSwarms(table, hashKey), hashKey, limits))
+    if (importTable(resized, table)) return resized.store
+  }
+  if (limits.torrents > before.torrents) return backup
+  throw new Error(
+    `--memory ${Math.floor(memoryBytes / 2 ** 20)}MiB is too small for the backup, which has ${table.torrentCount} torrents, ${table.peerCount} peers and ${listed} access list entries; use a higher value`,
+  )
 }
 
 /** Returns a copy without swarms, accounts and sessions, which can be copied into a table of any capacity. */

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { initializeTable } from '../../swarm/machine/apply.ts'
-import { rehashTable } from '../../swarm/machine/backup-conversion.ts'
-import { TableWriter } from '../../swarm/peers/table.ts'
-import { importChunk } from '../../swarm/slots/slot-data.ts'
-import * as layout from '../../swarm/table/layout.ts'
-import { Store } from '../../swarm/table/store.ts'
-import { mergeShardTables } from './shard-merge.ts'
+import { TableWriter } from '../peers/table.ts'
+import { importChunk } from '../slots/slot-data.ts'
+import * as layout from '../table/layout.ts'
+import { Store } from '../table/store.ts'
+import { initializeTable } from './apply.ts'
+import { rehashTable } from './backup-conversion.ts'
+import { mergeShardTables } from './merge.ts'
 
 const HASH_KEY = [1, 2, 3, 4]
 
