@@ -2,7 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SessionLedger } from '../../swarm/accounting/ledger.ts'
 import { SMALL_LIMITS, TestSite } from '../../swarm/accounting/site.case.ts'
+import { addCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
+import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import * as change from '../../swarm/table/change.ts'
@@ -149,6 +152,22 @@ test('rejects a passkey that has written a quarter of the transfer feed, until t
   assert.deepEqual([verdictOf('ada'), verdictOf('solo')], [REJECT_CHANGE, COMMIT_CHANGE])
   site.advanceSeconds(3600)
   assert.equal(verdictOf('ada'), COMMIT_CHANGE)
+})
+
+test('a passkey that has used its share of the transfer feed does not affect other passkeys', () => {
+  const site = new TestSite()
+  const ledger = new SessionLedger(site.store)
+  const common = { kind: 'passkey', createdAtSeconds: 0, proposalId: 0, maxPeers: 0 } as const
+  const names = Array.from({ length: 10_000 }, (_, i) => `user${i}`)
+  for (const name of names)
+    site.applier.apply(
+      addCredentialEntry({ ...common, name, initialSigningKeyBytes: new Uint8Array(64).fill(1) }),
+    )
+  for (let up = 0; up <= transferFeedCapacity(SMALL_LIMITS) / 4; up++)
+    site.announce({ up, ...(up === 0 ? { event: 'started' } : {}) })
+  const isLimited = (name: string) =>
+    ledger.hasUsedFeedShare(findCredentialByName(site.store, 'passkey', name)!.number)
+  assert.deepEqual(['ada', ...names].filter(isLimited), ['ada'])
 })
 
 test('500 clients behind one public address can join and leave one swarm any number of times', () => {

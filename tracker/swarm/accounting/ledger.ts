@@ -16,11 +16,11 @@
 //   1. The number of sessions, by a hash of the passkey number.
 //   2. Two Bloom filters of the clients whose unfinished session was dropped. When one is full, the other is
 //      cleared and takes over, so that false positives stay rare.
-//   3. The hour of cluster time << 21 | the number of feed lines in that hour, by the same hash.
+//   3. Unused. Backups of release 0.5.0 have this layout.
 // The next word counts the clients that were added to the Bloom filters, modulo the capacity of both. The
 // last one is 1 if any client was added.
 
-import { credentialOffsetOf } from '../credentials/credentials.ts'
+import { CREDENTIAL_FEED_LINES_OFFSET, credentialOffsetOf } from '../credentials/credentials.ts'
 import { hashPeerIdentity } from '../table/change.ts'
 import {
   accountsThatFitInMemory,
@@ -232,12 +232,14 @@ export class SessionLedger {
     words[4 * capacity] = (count + 1) % (2 * clientsPerFilter)
   }
 
-  /** Counts a line of the transfer feed against its passkey's share of the current hour. */
+  /**
+   * Counts a line of the transfer feed against its passkey's share of the current hour. The caller has
+   * preserved the passkey's record for a running snapshot.
+   */
   countFeedLine(passkey: number): void {
     if (this.hasUsedFeedShare(passkey)) return
-    const at = this.feedLineCountOffsetOf(passkey)
-    this.table.copyBeforeWrite(at, 1)
-    this.table.words[at] = this.currentHourBits | (this.feedLinesThisHourOf(passkey) + 1)
+    const at = credentialOffsetOf(this.store, passkey) + CREDENTIAL_FEED_LINES_OFFSET
+    this.store.credentialRecords[at] = this.currentHourBits | (this.feedLinesThisHourOf(passkey) + 1)
   }
 
   /** True if the passkey has used its share of the transfer feed for this hour. Any thread may call it. */
@@ -249,16 +251,14 @@ export class SessionLedger {
   }
 
   private feedLinesThisHourOf(passkey: number): number {
-    const lines = this.table.words[this.feedLineCountOffsetOf(passkey)]! ^ this.currentHourBits
+    const r = credentialOffsetOf(this.store, passkey)
+    if (r < 0) return 0
+    const lines = this.store.credentialRecords[r + CREDENTIAL_FEED_LINES_OFFSET]! ^ this.currentHourBits
     return lines >>> FEED_LINE_COUNT_BITS === 0 ? lines : 0
   }
 
   private get currentHourBits(): number {
     return (this.store.timeMs / HOUR_MS) << FEED_LINE_COUNT_BITS
-  }
-
-  private feedLineCountOffsetOf(passkey: number): number {
-    return this.sessionCountOffsetOf(passkey) + 2 * this.table.layout.capacity
   }
 
   /**

@@ -18,7 +18,7 @@
 //   13     mark that identifies the proposal that created it; for an imported passkey, the serial of its import
 //   14-18  info_hash, all zero for any torrent; for a token or an imported passkey, 14-21 hold its hash
 //   22-29  name in UTF-8, zero-padded
-//   30     free list link
+//   30     hour of cluster time << 21 | transfer feed lines in that hour; in a free slot, the free list link
 //   31     in a sharded deployment, the configuration version of the last change (tracker/swarm/slots/config.ts)
 //
 // A reused slot gets a new generation, so an old passkey matches no record.
@@ -71,6 +71,7 @@ export const CREDENTIAL_PROPOSAL_ID_OFFSET = 13
 export const CREDENTIAL_IMPORT_SERIAL_OFFSET = 13
 export const CREDENTIAL_HASH_OFFSET = 14
 export const CREDENTIAL_NAME_OFFSET = 22
+export const CREDENTIAL_FEED_LINES_OFFSET = 30
 export const CREDENTIAL_NEXT_FREE_OFFSET = 30
 export const CREDENTIAL_CONFIG_VERSION_OFFSET = 31
 const INFO_HASH_WORDS = 5

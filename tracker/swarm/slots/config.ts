@@ -128,6 +128,8 @@ function copyCredential(store: Store, record: Int32Array): void {
   const isSame = wasUsed && isUsed && C[k + CREDENTIAL_NUMBER_OFFSET] === record[CREDENTIAL_NUMBER_OFFSET]
   for (let i = credentials.CREDENTIAL_PEER_COUNT_OFFSET; i <= credentials.CREDENTIAL_LAST_SEEN_OFFSET; i++)
     record[i] = isSame ? C[k + i]! : 0
+  const feedLines = credentials.CREDENTIAL_FEED_LINES_OFFSET
+  if (isUsed) record[feedLines] = isSame ? C[k + feedLines]! : 0
   c[CTRL_CREDENTIALS_OFFSET + 1] = Math.max(c[CTRL_CREDENTIALS_OFFSET + 1]!, k / CREDENTIAL_WORDS + 1)
   c[CTRL_CREDENTIALS_OFFSET + 3]! += Number(isUsed) - Number(wasUsed)
   replaceRecord(store, k, record, version)
