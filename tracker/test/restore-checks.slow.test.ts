@@ -1,4 +1,4 @@
-// Tests what a restore checks before it changes anything, with one shard and with three.
+// Tests the checks before a restore, with one shard and with three, and the procedures for a lost shard.
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -121,4 +121,25 @@ test('a new cluster gets a lower --memory than its backup, if the data fits', as
     const { table } = JSON.parse(status.text)
     assert.deepEqual([table.torrents, table.peers, table.torrentsCapacity], ['100', '100', '56623'])
   }
+})
+
+test('the documented procedures recover the torrents of a lost shard, and then of a lost shard 0', async (t) => {
+  const dir = createTempDir(t)
+  const { cluster, ctl, restore } = await startShards(t, 3)
+  const succeeds = async (line: string, shard = 0) => assert.match(await ctl(line, shard), /^0 /)
+  await restore(await writeBackupOf(join(dir, 'first'), 100))
+  await succeeds(`snapshot save ${dir}/shard2 --shard-only`, 2)
+  await cluster.stopShard(2)
+  await succeeds('shards remove 2 --force --wait')
+  await succeeds(`snapshot save ${dir}/now`)
+  await succeeds(`snapshot merge ${dir}/all ${dir}/now ${dir}/shard2`)
+  assert.match(await restore(`${dir}/all`), /^0 .*has 100 torrents/s)
+
+  await succeeds(`snapshot save ${dir}/shard0 --shard-only`)
+  await cluster.stopShard(0)
+  await succeeds(`snapshot save ${dir}/shard1 --shard-only`, 1)
+  assert.doesNotMatch(await ctl(`snapshot merge ${dir}/new ${dir}/shard0 ${dir}/shard1`), /lacks/)
+  const { control } = await startServingTracker(t, join(dir, 'data'), `--restore-from=${dir}/new`)
+  const status = await runCtl('status', '--json', `--data-dir=${dir}/data`, `--control-port=${control}`)
+  assert.equal(JSON.parse(status.text).table.torrents, '100')
 })

@@ -47,6 +47,7 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
         '--with-credentials',
         'For save: keep passkeys, client keys and tokens valid after a restore. Keep such a file secret.',
       ],
+      ['--shard-only', 'For save: only the shard of the selected replica, even if other shards are down.'],
       ['--dry-run', 'For restore: only report what would be replaced.'],
       [
         '--yes-replace <id>',
@@ -95,7 +96,8 @@ async function takeSnapshot({ client, printResult }: CtlContext): Promise<void> 
 async function* backupOfRunningCluster(context: CtlContext): AsyncGenerator<Uint8Array> {
   const { client, options } = context
   const includeCredentials = options.withCredentials === true
-  if (hasOtherShards(await client.status({}))) yield* backupOfAllShards(context, includeCredentials)
+  if (options.shardOnly !== true && hasOtherShards(await client.status({})))
+    yield* backupOfAllShards(context, includeCredentials)
   else yield* rehashBackup(backupChunksOf(client.saveSnapshot({ includeCredentials })))
 }
 
