@@ -2,17 +2,23 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { parseNetwork } from '@skep/wire/net/network.ts'
 import { encodePasskey } from '../../announce/auth/passkey.ts'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
 import { announceCount } from '../../announce/counts.case.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
-import { accessListChangeEntry, BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
+import {
+  accessListChangeEntry,
+  BatchWriter,
+  batchEntry,
+  deniedNetworksChangeEntry,
+} from '../../swarm/entries/entry.ts'
 import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
-import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
+import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/local-replica.case.ts'
 import { createWebCounts } from './connection/counters.ts'
@@ -202,6 +208,18 @@ test("impersonating connections cannot evict a peer's first connection or remove
   assert.equal(ann.takeReceived().length, 1)
 })
 
+test("denying an impostor's network keeps the peer's first connection", (t) => {
+  const w = new Fixture(t)
+  const [ann, impostor, bob] = [new FakeClient(), new FakeClient(), new FakeClient()]
+  impostor.from = { v6: false, words: Int32Array.of(0x09090909, 0, 0, 0) }
+  w.announce(ann, 'ann')
+  w.announce(impostor, 'ann')
+  w.replica.applyEntry(deniedNetworksChangeEntry('add', 0, parseNetwork('9.9.9.0/24')!))
+  w.advanceSeconds(5)
+  w.announce(bob, 'bob', offers('1'))
+  assert.deepEqual([w.swarmCounts, ann.takeReceived().length, impostor.announcedPeers.size], [[0, 2], 1, 0])
+})
+
 test('offers go to the replica of the first connection while it is reachable', (t) => {
   const w = new Fixture(t, { storesPeerDetails: true })
   const [impostor, bob] = [new FakeClient(), new FakeClient()]
@@ -384,6 +402,16 @@ test('accounts traffic to a passkey, lowers its peer count when the socket close
   w.tracker.onClientClosed(ann)
   w.advanceSeconds(1)
   assert.equal(ada().peers, 0)
+  w.announce(bob, 'bob', { event: 'started' })
+  w.advanceSeconds(60)
+  const { admission } = w.tracker.pipeline
+  const limit = t.mock.method(admission!.rateLimiter, 'admitPasskey', () => false)
+  assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'stopped', uploaded: 30 })), [
+    'too many announces, try again',
+  ])
+  limit.mock.restore()
+  w.advanceSeconds(1)
+  assert.deepEqual([ada().uploadedBytes, ada().peers], [100, 0], 'a browser does not repeat its leave')
   assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), ['announce'])
   assert.equal(store.webPeerCount, 1)
   w.replica.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'ada' }))
@@ -427,6 +455,23 @@ test('rejects a message past its deadline, and removes the peer of a late stoppe
   assert.deepEqual(w.swarmCounts, [1, 0])
   sendLate('stopped')
   assert.deepEqual(w.swarmCounts, [0, 0])
+})
+
+test('a stopped announce whose commit times out does not undo a later join', (t) => {
+  const w = new Fixture(t)
+  const ann = new FakeClient()
+  w.announce(ann, 'ann')
+  w.replica.commitResultToReport = null
+  w.announce(ann, 'ann', { event: 'stopped' })
+  w.advanceSeconds(2)
+  w.announce(ann, 'ann', { event: 'started' })
+  w.advanceSeconds(2)
+  w.replica.commitResultToReport = APPLIED
+  w.commitPeerChangesAndRespondToClients()
+  const failures = ann.takeReceived().map((message) => message['failure reason'])
+  assert.deepEqual(failures, ['tracker could not store this in time', undefined])
+  w.advanceSeconds(5)
+  assert.deepEqual(w.swarmCounts, [0, 1])
 })
 
 test('does not serve a message whose wait for a leader ended after its deadline', (t) => {

@@ -38,6 +38,7 @@ import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
 import type { WebCounts } from './connection/counters.ts'
 import {
   type AnnouncedState,
+  announcedStateOf,
   type Client,
   hasRecentSignalFrom,
   type PeerRegistry,
@@ -256,9 +257,10 @@ export class WebTracker {
 
   /**
    * Sends a failure response. After a `stopped` or a permanent failure, the peer is handled as if its socket
-   * had closed. It would otherwise be refreshed for as long as the socket stays open.
+   * had closed. It would otherwise be refreshed for as long as the socket stays open. `isQueuedLeave` is true
+   * for a `stopped` that has already unregistered its peer, which may have joined again since.
    */
-  reject(client: Client, request: WebRequest, outcome: number): void {
+  reject(client: Client, request: WebRequest, outcome: number, isQueuedLeave = false): void {
     const { registry } = this.options
     const reason = this.pipeline.failureMessage(this.request, outcome)
     if (request.kind === 'scrape') {
@@ -266,9 +268,14 @@ export class WebTracker {
       client.send(failureReply(reason, 'scrape', ''))
     } else if (request.kind === 'answer') client.send(failureReply(reason, 'announce', request.infoHash))
     else {
-      const peer = registry.get(keyOf(request))
-      const departs = request.event === 'stopped' || !outcomes.isTemporaryFailure(outcome)
-      if (departs && peer !== undefined && registry.unregister(peer, client)) this.departedPeers.push(peer)
+      const peer = isQueuedLeave ? undefined : registry.get(keyOf(request))
+      const isLeave = request.event === 'stopped'
+      const departs = isLeave || !outcomes.isTemporaryFailure(outcome)
+      if (departs && peer !== undefined && registry.unregister(peer, client)) {
+        // A browser does not repeat its leave, so the removal carries its final transfer totals.
+        if (isLeave) peer.announcedState = announcedStateOf(request)
+        this.departedPeers.push(peer)
+      }
       this.respondToAnnounce(client, request, outcome, failureReply(reason, 'announce', request.infoHash))
     }
   }
@@ -508,7 +515,7 @@ export class WebTracker {
       // The replica thread may be preempted in the middle of a write. The request timeout ends the retries.
       if (result === outcomes.RETRY_READ) return void this.commitsToRetry.push(sequence)
       if (result === outcomes.COMMITTED) this.respondAndForwardOffers(client, announce, offers, result)
-      else if (result !== outcomes.FORWARD) this.reject(client, announce, result)
+      else if (result !== outcomes.FORWARD) this.reject(client, announce, result, leavingPeer !== null)
       else if (!client.isClosed)
         this.options.shardProxy?.proxy(client, { ...announce, offers }, submittedAtMs)
     }
@@ -531,7 +538,8 @@ export class WebTracker {
     this.pendingChanges.abandonTimedOutChanges(nowMs, requestTimeoutMs, (change) => {
       this.waitingOfferSizeBudget.release(change.offers)
       change.offers = NO_OFFERS
-      if (change.client !== null) this.reject(change.client, change.request!, outcomes.COMMIT_UNKNOWN)
+      if (change.client !== null)
+        this.reject(change.client, change.request!, outcomes.COMMIT_UNKNOWN, change.leavingPeer !== null)
     })
     this.proposePeerRemovals()
   }
@@ -559,8 +567,7 @@ export class WebTracker {
     for (const peer of registry.nextPeersRoundRobin(Math.ceil(registry.size / PEER_REFRESH_CYCLE_SECONDS))) {
       this.writeChangeRecord(KIND_PUT_PEER, 0, peer.infoHashAndPeerId, peer.announcedState)
       if (!this.admitOnBehalfOf(peer.lastAnnouncingClient)) {
-        registry.removePeer(peer)
-        this.departedPeers.push(peer)
+        if (registry.unregister(peer, peer.lastAnnouncingClient)) this.departedPeers.push(peer)
         continue
       }
       const heartbeatDue = nowMs - this.lastRefreshQueuedMs >= PEER_REFRESH_CYCLE_SECONDS * 500

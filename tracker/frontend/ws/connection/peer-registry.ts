@@ -47,6 +47,17 @@ export type AnnouncedState = {
   readonly uploadedBytes: number
 }
 
+/** Copies the state from an announce, so that a peer does not keep the announce's offers in memory. */
+export const announcedStateOf = ({
+  seeder,
+  downloadedBytes,
+  uploadedBytes,
+}: AnnouncedState): AnnouncedState => ({
+  seeder,
+  downloadedBytes,
+  uploadedBytes,
+})
+
 export type WebPeer = {
   /** The info_hash followed by the peer_id: 40 characters. */
   readonly infoHashAndPeerId: string
@@ -94,12 +105,8 @@ export class PeerRegistry {
   }
 
   /** Registers or updates a peer for a connection. Returns false if a limit is reached. */
-  register(
-    infoHashAndPeerId: string,
-    client: Client,
-    { seeder, downloadedBytes, uploadedBytes }: AnnouncedState,
-  ): boolean {
-    const announcedState = { seeder, downloadedBytes, uploadedBytes }
+  register(infoHashAndPeerId: string, client: Client, announce: AnnouncedState): boolean {
+    const announcedState = announcedStateOf(announce)
     let peer = this.peersByKey.get(infoHashAndPeerId)
     if (peer?.lastAnnouncingClient === client) {
       peer.announcedState = announcedState
