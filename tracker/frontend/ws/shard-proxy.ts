@@ -65,6 +65,8 @@ type RemotePeer = {
   shard: number | null
   /** When the announce arrived, as long as no shard has stored the peer. It is dropped once that expires. */
   unconfirmedSinceMs: number | null
+  /** While the peer is unconfirmed, the number of its announces that may still succeed. */
+  pendingCount: number
 }
 
 class ProxiedClient {
@@ -158,6 +160,10 @@ export class ShardProxy {
     return this.options.shards.queue.servesTorrent(this.wordsOf(key), 0)
   }
 
+  isLeaveOfRemotePeer(client: Client, announce: Announce): boolean {
+    return announce.event === 'stopped' && this.peerOf(client, keyOf(announce)) !== undefined
+  }
+
   /**
    * Routes a request that this shard cannot serve now. A remote client's request goes back to its replica.
    */
@@ -184,9 +190,10 @@ export class ShardProxy {
     const peer = this.peerOf(client, key)
     if (peer === undefined) return
     if (outcomes.isSuccess(outcome)) peer.unconfirmedSinceMs = null
-    else if (peer.unconfirmedSinceMs !== null || !outcomes.isTemporaryFailure(outcome))
-      this.forgetPeer(client, key)
-    else if (UNREACHED_OUTCOMES.includes(outcome)) {
+    else if (!outcomes.isTemporaryFailure(outcome)) this.forgetPeer(client, key)
+    else if (peer.unconfirmedSinceMs !== null) {
+      if (--peer.pendingCount <= 0) this.forgetPeer(client, key)
+    } else if (UNREACHED_OUTCOMES.includes(outcome)) {
       this.stateOf(client).registerAtMs = this.options.now() + RECONNECT_DELAY_MS
       this.markPeerMoved(client, key, peer.shard)
     }
@@ -316,6 +323,7 @@ export class ShardProxy {
     const peer = this.peerOf(client, key)
     if (peer?.shard !== from) return
     peer.shard = null
+    peer.pendingCount = 0
     this.unregisteredClients.add(client)
   }
 
@@ -337,6 +345,7 @@ export class ShardProxy {
     unconfirmedSinceMs: number | null,
   ): boolean {
     const { peersByKey } = this.stateOf(client)
+    const pendingCount = (this.peerOf(client, keyOf(announce))?.pendingCount ?? 0) + 1
     this.forgetPeer(client, keyOf(announce))
     if (announce.event === 'stopped') return true
     const isFull = peersByKey.size + client.announcedPeers.size >= MAX_TORRENTS_PER_CLIENT
@@ -345,6 +354,7 @@ export class ShardProxy {
       announce: { ...announce, event: 'none', offers: NO_OFFERS },
       shard,
       unconfirmedSinceMs,
+      pendingCount,
     })
     client.hasRemotePeers = true
     this.remotePeerCount++

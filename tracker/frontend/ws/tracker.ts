@@ -161,7 +161,10 @@ export class WebTracker {
     const result =
       request.kind === 'announce' ? this.announce(client, request) : this.scrapeOrAnswer(client, request)
     if (result === null) return
-    if (outcomes.isOutcome(result)) this.reject(client, request, result)
+    // The owning shard must get even a leave that has failed, or it would keep refreshing the peer.
+    if (request.kind === 'announce' && shardProxy?.isLeaveOfRemotePeer(client, request) === true)
+      shardProxy.proxy(client, request, arrivedAtMs)
+    else if (outcomes.isOutcome(result)) this.reject(client, request, result)
     // Unlike other requests, a browser's cannot be passed to another replica of this shard.
     else if (request.kind !== 'scrape' && shardProxy?.serves(request.infoHash) === false)
       shardProxy.proxy(client, request, arrivedAtMs)
