@@ -30,7 +30,7 @@ const COUNTERS_EXPECTED_TO_GROW = [
   'tooShort',
   'badMagic',
   'badConnectionId',
-  'malformed',
+  'invalid',
   'badAction',
   'errors',
 ] as const
@@ -161,13 +161,9 @@ async function checkValidClient(port: number, result: SocketResult): Promise<voi
   result.seen.push('a valid client is served after fuzzing')
 }
 
-const fetchStats = async (port: number): Promise<Stats> =>
-  (await (await fetch(`http://${HOST}:${port}/stats`)).json()) as Stats
-
-const residentBytes = (pid: number): number => {
-  try {
-    return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1] ?? 0) * 1024
-  } catch {
-    return 0
-  }
+/** The UDP counters include the outcomes of UDP announces. */
+async function fetchStats(port: number): Promise<Stats> {
+  const response = await fetch(`http://${HOST}:${port}/stats`)
+  const { udp, announces } = (await response.json()) as Stats & { announces: Stats }
+  return { udp: { ...udp, ...announces.udp } }
 }
