@@ -167,3 +167,11 @@ async function fetchStats(port: number): Promise<Stats> {
   const { udp, announces } = (await response.json()) as Stats & { announces: Stats }
   return { udp: { ...udp, ...announces.udp } }
 }
+
+const residentBytes = (pid: number): number => {
+  try {
+    return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1] ?? 0) * 1024
+  } catch {
+    return 0
+  }
+}
