@@ -13,7 +13,7 @@ import { servicesReadyCondition, votersSpreadCondition } from './infrastructure.
 import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters, countReachableVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
-import { orProblemOfOtherShard } from './shards/status.ts'
+import { worstConditionOfShards } from './shards/status.ts'
 import {
   countReadyPods,
   joinNames,
@@ -66,12 +66,12 @@ export const computeClusterConditions = (
       decision.reason,
       decision.message,
     ),
-    Degraded: orProblemOfOtherShard(v, 'Degraded', degradedCondition(v, decision)),
-    QuorumAtRisk: orProblemOfOtherShard(v, 'QuorumAtRisk', quorumAtRiskCondition(v)),
+    Degraded: worstConditionOfShards(v, 'Degraded', degradedCondition(v, decision)),
+    QuorumAtRisk: worstConditionOfShards(v, 'QuorumAtRisk', quorumAtRiskCondition(v)),
     Stalled: stalledCondition(v, decision, settled, repeated),
     ClientIPPreserved: clientIPPreservedCondition(v),
     ServicesReady: servicesReadyCondition(v),
-    VotersSpread: spread && orProblemOfOtherShard(v, 'VotersSpread', spread),
+    VotersSpread: spread && worstConditionOfShards(v, 'VotersSpread', spread),
     MulticastReady: multicastReadyCondition(v),
     CertificatesReady: certificatesReadyCondition(v),
   }

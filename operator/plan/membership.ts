@@ -10,6 +10,7 @@ import {
   claimNameOf,
   countReadyPods,
   desiredPodCount,
+  isUnschedulableReadReplica,
   joinNames,
   memberOfPod,
   needsSurgePod,
@@ -277,7 +278,9 @@ export const planScaleUp = (v: PlannerView): PlannerDecision | null => {
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas >= targetSize) return null
   const n = statefulSet.replicas
-  const behind = Array.from({ length: n }, (_, i) => i).filter((i) => memberOfPod(v, i)?.isCaughtUp !== true)
+  const behind = Array.from({ length: n }, (_, i) => i).filter(
+    (i) => memberOfPod(v, i)?.isCaughtUp !== true && !isUnschedulableReadReplica(v, i),
+  )
   if (behind.length > 0)
     return waitDecision(
       'ScalingUp',

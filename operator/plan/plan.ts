@@ -29,6 +29,7 @@ import { shardsStatusOf } from './shards/status.ts'
 import {
   buildPlannerView,
   desiredPodCount,
+  isUnschedulableReadReplica,
   memberOfPod,
   type PlannerDecision,
   type PlannerView,
@@ -152,6 +153,7 @@ const waitForPodsOrKeyRotation = (v: PlannerView): PlannerDecision | null => {
       500,
     )
   for (let i = 0; i < desiredPodCount(v); i++) {
+    if (isUnschedulableReadReplica(v, i)) continue
     const why = lifecycle.whyPodCannotStart(v, i)
     if (why !== null) return waitDecision('Starting', why)
     const member = memberOfPod(v, i)

@@ -7,6 +7,7 @@ import type { ObservedPod } from '../api/observed.ts'
 import {
   chooseNextLeader,
   desiredPodCount,
+  isUnschedulableReadReplica,
   memberOfPod,
   type PlannerDecision,
   type PlannerView,
@@ -106,6 +107,7 @@ const replacePodDecision = (pod: ObservedPod, left: number, what: string): Plann
 const whyRolloutMustWait = (v: PlannerView): string | null => {
   const { statefulSet } = v.observed
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
+    if (isUnschedulableReadReplica(v, i)) continue
     const pod = v.pods.get(i)
     if (pod === undefined || pod.isTerminating) return `${podNameOf(v, i)} is starting`
     if (!pod.isReady) return `${pod.name} is not ready`

@@ -248,6 +248,13 @@ export const tolerableVoterFailures = (vs: readonly RaftMemberWithHealth[]): num
 export const desiredPodCount = (v: PlannerView): number =>
   v.desiredScale.replicas + (needsSurgePod(v) ? 1 : 0)
 
+/** True if the pod is a read replica that no node has room for. Rollouts do not wait for it. */
+export const isUnschedulableReadReplica = (v: PlannerView, ordinal: number): boolean =>
+  ordinal >= Math.max(v.desiredVoterCount, v.desiredScale.replicas - v.readReplicas) &&
+  ordinal < v.desiredScale.replicas &&
+  v.pods.get(ordinal)?.waitingReason === 'Unschedulable' &&
+  memberOfPod(v, ordinal)?.isVoter !== true
+
 /** True if spec.rollout.surge requires an extra pod because some pods still have an outdated template. */
 export const needsSurgePod = (v: PlannerView): boolean => {
   if (!v.spec.rollout.surge) return false

@@ -18,16 +18,23 @@ type ShardOptions = {
   isOutdated?: boolean
   spec?: TrackerClusterSpec
   degraded?: true
+  degradedReason?: string
 }
 
 function shard(
   id: number,
-  { reason = 'Reconciled', isOutdated = false, spec = {}, degraded }: ShardOptions = {},
+  {
+    reason = 'Reconciled',
+    isOutdated = false,
+    spec = {},
+    degraded,
+    degradedReason = 'QuorumLost',
+  }: ShardOptions = {},
 ): ObservedShard {
   const object = buildShardCluster(observe().trackerCluster, id, spec)
   const conditions = [
     { type: 'Progressing', reason, message: reason },
-    { type: 'Degraded', status: degraded ? 'True' : 'False', reason: 'QuorumLost', message: 'no quorum' },
+    { type: 'Degraded', status: degraded ? 'True' : 'False', reason: degradedReason, message: 'no quorum' },
     { type: 'VotersSpread', status: degraded ? 'False' : 'True', reason: 'SharedNode', message: 'one node' },
   ]
   const metadata = { ...object.metadata, uid: `uid${id}`, generation: 1 }
@@ -122,6 +129,37 @@ test('shard 0 reports the problems of a shard with slots', () => {
       .message
   assert.equal(degradedOf('Active'), 'shard 1: no quorum')
   assert.equal(degradedOf('Standby'), 'no problems detected')
+})
+
+test('shard 0 reports the worst problem of all shards', () => {
+  const lostFollower = 'pods 0:ready 1:ready 2:lost(1m)\nraft 0:voter,leader 1:voter 2:voter,unreachable'
+  const degradedWith = (...reasons: string[]) => {
+    const shards = reasons.map((degradedReason, i) => shard(i + 1, { degraded: true, degradedReason }))
+    const { conditions } = plan(3, shards, ['Active', 'Active'], {}, lostFollower)
+    const { reason, message } = conditions.find(({ type }) => type === 'Degraded')!
+    return `${reason}: ${message}`
+  }
+  assert.match(degradedWith('MemberLost', 'QuorumLost'), /^QuorumLost: shard 2/)
+  assert.match(degradedWith('NoLeader', 'DiskWriteFailed'), /^NoLeader: shard 1/)
+  assert.match(degradedWith('TableNearlyFull', 'MemberLost'), /^MemberLost: t-2/)
+})
+
+test('a read replica that cannot be scheduled does not delay the update of any shard', () => {
+  const planWith = (pods: string, readReplicas: number, spec = 'replicas=3') => {
+    const observed = observe(`spec ${spec}\npods ${pods} 3:pending,waiting=Unschedulable`)
+    const members = observed.members.map((m) =>
+      m.report ? { ...m, report: { ...m.report, shard: { shardCount: 2, readReplicas } } } : m,
+    )
+    return planReconcile({ ...observed, members }, CASE_START_EPOCH_MS)
+  }
+  const outdated = '0:ready,old 1:ready,old 2:ready,old'
+  assertPlan(planWith(outdated, 1), /^delete-pod: updating t-2/)
+  assertPlan(planWith(outdated, 2), /^set-size/)
+  assertPlan(planWith(outdated, 0, 'replicas=4'), /^none: t-3 is not ready/)
+  // The next shard is updated only after this one is reconciled.
+  const updated = planWith('0:ready 1:ready 2:ready', 1)
+  assert.equal(updated.reason, 'Reconciled')
+  assert.equal(updated.conditions.find(({ type }) => type === 'Degraded')!.reason, 'PodCannotStart')
 })
 
 test('VotersSpread of shard 0 covers the other shards', () => {

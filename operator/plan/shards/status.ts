@@ -6,22 +6,34 @@ import { listedShardOf, type PlannerView } from './plan.ts'
 
 type ShardStatus = NonNullable<TrackerClusterStatus['shards']>[number]
 
-/** Returns shard 0's `own` condition, unless only another shard has this problem. */
-export const orProblemOfOtherShard = (
+/** The reasons that mean that a shard may store no peers, from the least to the most severe. */
+const OUTAGE_REASONS = [
+  'DiskWriteFailed',
+  'ControlAPIUnreachable',
+  'NoLeader',
+  'Recovering',
+  'QuorumLost',
+  'RecoverRefused',
+  'RecoverFailed',
+]
+
+/** Returns the worst condition of this type among all shards. Shard 0's `own` condition wins a tie. */
+export const worstConditionOfShards = (
   v: PlannerView,
   type: 'Degraded' | 'QuorumAtRisk' | 'VotersSpread',
   own: ConditionState,
 ): ConditionState => {
   const bad = type === 'VotersSpread' ? 'False' : 'True'
-  if (own.status === bad) return own
+  let worst = own
   const { shards = [], list = null } = v.observed.sharding ?? {}
   for (const shard of shards) {
     const found = shard.cluster.status?.conditions?.find((c) => c.type === type && c.status === bad)
     // A shard without slots affects no client, and looks unhealthy while it starts and stops.
-    if (found !== undefined && (list === null || (listedShardOf(list, shard)?.slots ?? 0) > 0))
-      return { status: bad, reason: found.reason, message: `shard ${shard.id}: ${found.message}` }
+    if (found === undefined || (list !== null && (listedShardOf(list, shard)?.slots ?? 0) === 0)) continue
+    if (worst.status !== bad || OUTAGE_REASONS.indexOf(found.reason) > OUTAGE_REASONS.indexOf(worst.reason))
+      worst = { status: bad, reason: found.reason, message: `shard ${shard.id}: ${found.message}` }
   }
-  return own
+  return worst
 }
 
 /** Returns `status.shards`, which is absent with one shard. `own` is the rest of shard 0's new status. */
