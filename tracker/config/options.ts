@@ -274,7 +274,8 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     group: 'http',
     type: countOption('connections', 1, 1_000_000),
     default: 10_000,
-    description: 'Maximum number of open HTTP connections. One IP address may use up to a quarter of them.',
+    description:
+      'Maximum number of open HTTP connections, capped at three quarters of the open file limit. One IP address may use up to a quarter of them.',
   },
   tlsCertFile: {
     flag: 'tls-cert',

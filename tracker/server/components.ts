@@ -14,6 +14,7 @@ import type { ClusterOptions } from '../replica-thread/messages.ts'
 import { allocateForwardQueues } from '../shard/forward/queue.ts'
 import { ShardChannels } from '../shard/transport/channels.ts'
 import type { Store } from '../swarm/table/store.ts'
+import { httpConnectionsWithinFileLimit } from '../threads/open-files.ts'
 import { allocateFrontEndRings, type FrontEndRingBuffers } from '../threads/producer.ts'
 import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
 import { requestTimeoutMsOf } from '../threads/timeouts.ts'
@@ -202,7 +203,7 @@ export async function runAbortableDuringStartup<T>(
 export const httpLimitsOf = (config: TrackerConfig) => ({
   requestTimeoutMs: requestTimeoutMsOf(config),
   maxAwaitingLeader: MAX_HTTP_WAITING_FOR_LEADER,
-  maxConnections: config.maxHttpConnections,
+  maxConnections: Math.min(config.maxHttpConnections, httpConnectionsWithinFileLimit()),
   minIntervalSeconds: config.intervalMinSeconds,
 })
 

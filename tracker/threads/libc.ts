@@ -19,6 +19,13 @@ export const bind = libc.func('int bind(int, uintptr_t, uint32_t)')
 export const setsockopt = libc.func('int setsockopt(int, int, int, uintptr_t, uint32_t)')
 export const getsockopt = libc.func('int getsockopt(int, int, int, uintptr_t, uintptr_t)')
 export const getsockname = libc.func('int getsockname(int, uintptr_t, uintptr_t)')
+export const listen = libc.func('int listen(int, int)')
+export const accept4 = libc.func('int accept4(int, uintptr_t, uintptr_t, int)')
+export const recv = libc.func('int64_t recv(int, uintptr_t, size_t, int)')
+export const send = libc.func('int64_t send(int, uintptr_t, size_t, int)')
+export const epollCreate = libc.func('int epoll_create1(int)')
+export const epollControl = libc.func('int epoll_ctl(int, int, int, uintptr_t)')
+export const epollWait = libc.func('int epoll_wait(int, uintptr_t, int, int)')
 export const recvmmsg = libc.func('int recvmmsg(int, uintptr_t, uint32_t, int, uintptr_t)')
 export const sendmmsg = libc.func('int sendmmsg(int, uintptr_t, uint32_t, int)')
 export const poll = libc.func('int poll(uintptr_t, uint64_t, int)')
@@ -50,6 +57,13 @@ function libcFunctionOrNull(declaration: string): ReturnType<typeof libc.func> |
     return null
   }
 }
+
+/**
+ * Calls `callback` in each event loop iteration in which `fd` is readable. The callback should only schedule
+ * work with `setImmediate`, because koffi discards its exceptions and does not run its microtasks.
+ */
+export const watchReadable = (fd: number, callback: () => void): { close(): void } =>
+  koffi.node.poll(fd, callback)
 
 /** Returns errno of the last call. */
 export const errno = (): number => koffi.errno()

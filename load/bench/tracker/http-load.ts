@@ -9,7 +9,12 @@ import { connect as connectTls } from 'node:tls'
 export const CONNECTION_COUNT = 32
 const RESPONSE_TIMEOUT_MS = 60_000
 
-export type HttpTarget = { readonly port: number; readonly usesTls: boolean; readonly keepsAlive: boolean }
+/**
+ * How a client uses a connection: for many requests, for one with `Connection: close` like libtorrent, or for
+ * one without that header like rTorrent.
+ */
+export type ConnectionUse = 'keep-alive' | 'close' | 'disconnect'
+export type HttpTarget = { readonly port: number; readonly usesTls: boolean; readonly use: ConnectionUse }
 
 /** Returns a function that yields the items in a scattered order for `seconds`, and then null. */
 export function iterateScattered<T>(items: readonly T[], seconds: number): () => T | null {
@@ -23,11 +28,11 @@ export function iterateScattered<T>(items: readonly T[], seconds: number): () =>
  * connection fails or a status is not 200.
  */
 export async function sendRequests(
-  { port, usesTls, keepsAlive }: HttpTarget,
+  { port, usesTls, use }: HttpTarget,
   next: () => string | null,
   onBody?: (body: Buffer) => void,
 ): Promise<number> {
-  const headers = `Host: 127.0.0.1\r\n${keepsAlive ? '' : 'Connection: close\r\n'}`
+  const headers = `Host: 127.0.0.1\r\n${use === 'close' ? 'Connection: close\r\n' : ''}`
   // The certificate is not verified, because only the server's cost is measured.
   const options = { port, host: '127.0.0.1', rejectUnauthorized: false }
   let responses = 0
@@ -49,7 +54,7 @@ export async function sendRequests(
         received = null
         responses++
         onBody?.(body)
-        send(keepsAlive ? next() : null)
+        send(use === 'keep-alive' ? next() : null)
       })
       send(firstPath)
     })

@@ -48,7 +48,15 @@ export type Server = {
 }
 export type RunningServer = Server & Setup & { readonly program: Program }
 
-/** Returns Skep without flood protection, because load from a few addresses looks like a flood. */
+/** Flags for `skepServer` that restore the default settings. */
+export const DEFAULT_SETTINGS: Flags = {
+  'flood-threshold': undefined,
+  'peer-details': undefined,
+  'udp-workers': undefined,
+  memory: undefined,
+}
+
+/** Returns Skep without flood protection, because joins from a few addresses can look like a flood. */
 export const skepServer = ({ name, tree }: Checkout, flags: Flags = {}): Server => ({
   name,
   command({ port, folder, protocol }) {

@@ -4,9 +4,10 @@ import { execFileSync } from 'node:child_process'
 import { cpus, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Flags } from '@skep/testing/harness/processes.ts'
 import type { Workload } from '../../generator/sender.ts'
 import type { LoadSockets } from '../../generator/sockets.ts'
-import { cpuMicroseconds, residentBytes } from '../../stats/process-cost.ts'
+import { anonymousBytes, cpuMicroseconds, residentBytes } from '../../stats/process-cost.ts'
 import { waitUntilIdle } from '../idle.ts'
 import { type Bench, type Scenario, SKEP } from '../runner.ts'
 import {
@@ -20,6 +21,7 @@ import {
   REFRESHES,
 } from '../udp-load.ts'
 import {
+  DEFAULT_SETTINGS,
   expectedPeers,
   type RunningServer,
   type Server,
@@ -37,6 +39,8 @@ const MAX_LOSS_PERCENT = 1
 const SATURATED_CORES = 0.8
 /** Skep returns freed memory to the operating system every ten seconds. */
 const MEMORY_RELEASE_MS = 11_000
+/** The age at which the memory of an empty tracker is read, as in the footprint suite. */
+const EMPTY_TRACKER_AGE_MS = 30_000
 /** V8 shrinks its heaps about 110 s after the start. That must not happen during a long preload. */
 const HEAP_SHRINK_MS = 140_000
 const LONG_PRELOAD_PEERS = 2_000_000
@@ -139,12 +143,18 @@ async function comparePaced(bench: Bench, trackers: readonly Tracker[], work: Wo
   })
 }
 
-const throughput = (name: string, torrents: number, peers: number, numwant: number): Scenario => ({
+const throughput = (
+  name: string,
+  torrents: number,
+  peers: number,
+  numwant: number,
+  flags?: Flags,
+): Scenario => ({
   name: `udp/${name}`,
   description: `Refreshes of ${describe(torrents, peers)}, with numwant ${numwant}`,
   async run(bench) {
     const traffic = udpTraffic(bench, torrents, peers, numwant)
-    await compareSaturated(bench, await startTrackers(bench, serversFor(bench, ['udp']), traffic))
+    await compareSaturated(bench, await startTrackers(bench, serversFor(bench, ['udp'], flags), traffic))
   },
 })
 
@@ -187,7 +197,7 @@ const describe = (torrents: number, peers: number): string =>
   `${peers.toLocaleString('en')} peers in ${torrents === 1 ? 'one torrent' : `${torrents.toLocaleString('en')} torrents`}`
 
 export const UDP_SCENARIOS: readonly Scenario[] = [
-  throughput('hot', 1e4, 1e5, 30),
+  throughput('hot', 1e4, 1e5, 30, DEFAULT_SETTINGS),
   throughput('cold', 1e5, 1e6, 30),
   throughput('large', 1e4, 1e6, 50),
   {
@@ -223,6 +233,30 @@ export const UDP_SCENARIOS: readonly Scenario[] = [
         ...REFRESHES,
         window: REFRESHES.window * counts.length,
       })
+    },
+  },
+  {
+    name: 'growth/empty',
+    description: 'Memory of an empty tracker',
+    async run(bench) {
+      const readings: Promise<void>[] = []
+      for (let round = 0; round < bench.rounds; round++)
+        for (const checkout of bench.checkouts) {
+          const { program } = await startServer(
+            bench,
+            skepServer(checkout, DEFAULT_SETTINGS),
+            udpTraffic(bench, 1, 1),
+          )
+          const read = (): void =>
+            bench.report.add(
+              'empty',
+              checkout.name,
+              { 'anonymous RSS, MB': anonymousBytes(program.pid) / 1e6 },
+              round,
+            )
+          readings.push(sleep(bench.size(EMPTY_TRACKER_AGE_MS, 0)).then(read))
+        }
+      await Promise.all(readings)
     },
   },
   growth('1m', 1e5, 1e6),

@@ -12,6 +12,7 @@ import type { ClusterClient } from '../../admin/client/client.ts'
 import { networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
+import { httpConnectionsWithinFileLimit } from '../../threads/open-files.ts'
 import {
   type DoctorFinding,
   failureFinding,
@@ -78,7 +79,7 @@ async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<
     await checkFreeDiskSpace(config),
     await checkDiskSync(config.dataDir),
     checkClock(),
-    checkOpenFileLimit(),
+    checkOpenFileLimit(config),
     checkMemory(report?.table === undefined ? null : Number(report.table.capacityBytes)),
   ]
 }
@@ -229,13 +230,13 @@ async function checkFreeDiskSpace(config: TrackerConfig): Promise<DoctorFinding>
   }
 }
 
-function checkOpenFileLimit(): DoctorFinding {
-  const limits = readFileOrNull('/proc/self/limits')
-  const limit = Number(/^Max open files\s+(\d+)/m.exec(limits ?? '')?.[1] ?? Number.NaN)
-  if (Number.isNaN(limit)) return warningFinding('the open file limit is unknown on this system', '')
-  if (limit >= 10_000) return goodFinding(`the open file limit is ${limit}`)
+function checkOpenFileLimit({ maxHttpConnections }: TrackerConfig): DoctorFinding {
+  const allowed = httpConnectionsWithinFileLimit()
+  if (!Number.isFinite(allowed)) return warningFinding('the open file limit is unknown on this system', '')
+  if (allowed >= maxHttpConnections)
+    return goodFinding(`the open file limit allows ${allowed} HTTP connections`)
   return warningFinding(
-    `the open file limit is only ${limit}, which allows fewer HTTP connections than --max-http-connections`,
+    `the open file limit allows only ${allowed} HTTP connections, fewer than --max-http-connections`,
     'raise it with ulimit -n 65536, or with LimitNOFILE= in the systemd unit',
   )
 }

@@ -61,6 +61,16 @@ export type ConnectionOwner = {
     to: ProtocolUpgradeTarget,
   ): void
   /**
+   * Replaces a connection that had no socket with an HTTP/1.1 connection. `unsent` is the rest of the last
+   * response, and `close` is true if the connection ends after it.
+   */
+  continueOnSocket(
+    connection: ConnectionSource & TrackedConnection,
+    socket: Socket,
+    unsent: string,
+    close: boolean,
+  ): void
+  /**
    * Asks the server to pass the new announces to the replica thread and to reset the work budget at the end
    * of this event loop iteration.
    */

@@ -49,6 +49,10 @@ const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
 /** Time limit for a client to close its side after the last response, in milliseconds. */
 const CLIENT_CLOSE_TIMEOUT_MS = 2000
 
+/** Returns how long a connection may be idle after a response, in milliseconds. */
+export const keepAliveTimeoutMs = (nearLimit: boolean): number =>
+  nearLimit ? IDLE_TIMEOUT_NEAR_CAPACITY_MS : KEEP_ALIVE_IDLE_TIMEOUT_MS
+
 export class Http1Connection implements ResponseRecipient, ConnectionSource {
   disconnected = false
   readonly codec = null
@@ -163,7 +167,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
    */
   private processInput(text: string, now: number): void {
     const { owner, quota } = this
-    const { tracker, fastPathParser, workBudget } = owner
+    const { fastPathParser, workBudget } = owner
     this.lastActiveMs = now
     if (this.unprocessedInput !== '') this.setUnprocessedInput('')
     let units = MAX_CONNECTION_WORK_PER_ITERATION
@@ -195,24 +199,10 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
         if (this.disconnected || this.closing) return
         break
       }
-      const client = this.isTrustedProxy
-        ? owner.trustedProxyNetworks.clientFromForwardedFor(fastPathParser.forwardedFor)
-        : this.client
       this.closeAfterResponse = fastPathParser.closeAfterResponse
       at = fastPathParser.nextRequestOffset
-      this.responsePending = !tracker.tryRespondNow(
-        fastPathParser.announceOrScrape,
-        fastPathParser.textContainingQuery,
-        fastPathParser.queryStartOffset,
-        fastPathParser.queryEndOffset,
-        client,
-        this,
-        now,
-        this.inputArrivedAtMs,
-      )
-      const response = this.responsePending
-        ? ''
-        : httpResponse(tracker.lastResponseStatus, tracker.lastResponseBody, this.closeAfterResponse)
+      const response = owner.router.routeFastPath(this, now, this.inputArrivedAtMs)
+      this.responsePending = response === ''
       const cost = workUnitsOf(at - from, response.length)
       units -= cost
       workBudget.chargeWorkUnits(quota, cost)
@@ -327,8 +317,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
       this.slowPathExchange = null
       this.updateBufferedBytes()
       this.isStreamingResponse = false
-      this.closeAfterResponse = close
-      this.finishPendingResponse('')
+      this.finishPendingResponse('', close)
     })
   }
 
@@ -344,16 +333,16 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
   }
 
   respond(status: number, body: string): void {
-    this.finishPendingResponse(httpResponse(status, body, this.closeAfterResponse))
+    this.finishPendingResponse(httpResponse(status, body, this.closeAfterResponse), this.closeAfterResponse)
   }
 
   /** Completes the pending request. `response` is the part of its response that has not been written yet. */
-  private finishPendingResponse(response: string): void {
+  finishPendingResponse(response: string, close: boolean): void {
     if (this.disconnected) return
     this.responsePending = false
     this.hasSentAnyResponse = true
     this.lastActiveMs = monotonicMs()
-    if (this.closeAfterResponse) {
+    if (close) {
       this.respondAndClose(response)
       return
     }
@@ -481,7 +470,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
         ? CLIENT_CLOSE_TIMEOUT_MS
         : Math.min(
             this.hasSentAnyResponse ? KEEP_ALIVE_IDLE_TIMEOUT_MS : REQUEST_ARRIVAL_TIMEOUT_MS,
-            nearLimit ? IDLE_TIMEOUT_NEAR_CAPACITY_MS : KEEP_ALIVE_IDLE_TIMEOUT_MS,
+            keepAliveTimeoutMs(nearLimit),
           )
     if (idleMs < timeoutMs) return
     if (!this.closing) owner.httpCounters.connectionsTimedOut++

@@ -214,7 +214,8 @@ test('disconnects a client that does not read its response and releases the buff
   assert.ok(bufferedBytes > 0)
   checkTimeoutsAsIfElapsed(frontEnd, 29_000)
   assert.equal(frontEnd.counters().sessionsTimedOut, 0)
-  const closed = once(session, 'close')
+  // The client sees a reset if the server has not read its last frames.
+  const closed = new Promise((resolve) => session.once('close', resolve))
   checkTimeoutsAsIfElapsed(frontEnd, 31_000)
   await closed
   await waitUntil(() => frontEnd.counters().connectionsNow === 0)

@@ -2,63 +2,85 @@
 // A refused connection makes a client try its next tracker at once, whereas some clients stall for many
 // minutes after an accepted connection is reset.
 
-import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
+import { once } from 'node:events'
+import { type AddressInfo, BoundSocket, createServer, type Server, type Socket } from 'node:net'
+import type { DescriptorHandler, DescriptorPoller } from './descriptors.ts'
 import { ListenError } from './listen-error.ts'
 
 /** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
 const LISTEN_BACKLOG = 1024
 /** Number of response bytes that Node buffers for a client before backpressure applies. */
 export const WRITE_HIGH_WATER_MARK_BYTES = 4096
+export const SOCKET_OPTIONS = { allowHalfOpen: true, highWaterMark: WRITE_HIGH_WATER_MARK_BYTES }
+
+type ListenerHandler = DescriptorHandler & {
+  /** Called instead of `onDescriptor` if Node.js accepts the connections. */
+  onConnection(socket: Socket): void
+  /** Called if a listening socket fails after it was opened. */
+  reportListenerFailure(error: Error): void
+}
 
 export class Listeners {
   /** The hosts actually listened on. An address family that the machine lacks is skipped. */
   readonly hosts: string[] = []
   port: number
+  /** Null if Node.js accepts the connections. */
+  poller: DescriptorPoller | null = null
   private readonly requestedHosts: readonly string[]
-  private readonly onConnection: (socket: Socket) => void
-  private readonly servers: Server[] = []
+  private readonly handler: ListenerHandler
+  /** One function for each open listening socket, which closes it. */
+  private readonly closers: (() => void)[] = []
   /** True while the sockets are closed and connections are refused. */
   isRefusingConnections = false
   private isReopeningListeners = false
 
-  constructor(hosts: readonly string[], port: number, connected: (socket: Socket) => void) {
+  constructor(hosts: readonly string[], port: number, handler: ListenerHandler) {
     this.requestedHosts = hosts
     this.port = port
-    this.onConnection = connected
+    this.handler = handler
   }
 
-  /** Starts listening. Rejects with a ListenError. `failed` is called if a socket fails later. */
-  async open(failed: (error: Error) => void): Promise<void> {
-    for (const host of this.requestedHosts) {
-      const server = createServer(
-        { allowHalfOpen: true, noDelay: true, highWaterMark: WRITE_HIGH_WATER_MARK_BYTES },
-        this.onConnection,
-      )
+  /**
+   * Starts listening, with system calls if possible and unless `portable` is true. Rejects with a
+   * ListenError.
+   */
+  async open(portable = false): Promise<void> {
+    const native = portable ? null : await import('./descriptors.ts').catch(() => null)
+    this.poller = native && new native.DescriptorPoller(this.handler)
+    for (const host of this.requestedHosts)
       try {
-        await this.listen(server, host)
+        await this.listen(host)
+        this.hosts.push(host)
       } catch (error) {
         const code = (error as NodeJS.ErrnoException).code ?? 'unknown'
         const familyMissing = host === '::' && this.requestedHosts.length > 1
         if (familyMissing && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(code)) continue
-        for (const other of this.servers) other.close()
+        this.stopListening()
+        this.poller?.close()
         throw new ListenError(code, host, this.port)
       }
-      server.on('error', (error) => this.isReopeningListeners || failed(error))
-      this.servers.push(server)
-      this.hosts.push(host)
-      this.port = (server.address() as AddressInfo).port
-    }
   }
 
-  private listen(server: Server, host: string): Promise<void> {
-    const ipv6Only = host === '::' && this.requestedHosts.includes('0.0.0.0')
-    return new Promise((resolve, reject) => {
-      server.once('error', reject)
-      server.listen({ host, port: this.port, ipv6Only, backlog: LISTEN_BACKLOG }, () => {
-        server.off('error', reject)
-        resolve()
-      })
-    })
+  private async listen(host: string): Promise<void> {
+    const { handler, poller } = this
+    const address = {
+      host,
+      port: this.port,
+      ipv6Only: host === '::' && this.requestedHosts.includes('0.0.0.0'),
+    }
+    let listener: BoundSocket | Server
+    if (poller === null) {
+      const server = createServer({ ...SOCKET_OPTIONS, noDelay: true }, (socket) =>
+        handler.onConnection(socket),
+      )
+      await once(server.listen({ ...address, backlog: LISTEN_BACKLOG }), 'listening')
+      listener = server.on('error', handler.reportListenerFailure)
+      this.closers.push(() => server.close())
+    } else {
+      listener = new BoundSocket(address)
+      this.closers.push(poller.listen(listener, LISTEN_BACKLOG))
+    }
+    this.port = (listener.address() as AddressInfo).port
   }
 
   /**
@@ -66,27 +88,22 @@ export class Listeners {
    * closed.
    */
   stopListening(): boolean {
-    if (this.isRefusingConnections) return false
+    const wasListening = !this.isRefusingConnections
     this.isRefusingConnections = true
-    for (const server of this.servers) server.close()
-    return true
+    for (const close of this.closers.splice(0)) close()
+    return wasListening
   }
 
-  /**
-   * Accepts connections again. Returns false if there was nothing to resume, or if another program has taken
-   * the port, in which case the caller should retry.
-   */
-  async resumeListening(): Promise<boolean> {
-    if (!this.isRefusingConnections || this.isReopeningListeners) return false
+  /** Accepts connections again. If another program has taken the port, the caller should retry later. */
+  async resumeListening(): Promise<void> {
+    if (!this.isRefusingConnections || this.isReopeningListeners) return
     this.isReopeningListeners = true
     try {
-      for (const [i, server] of this.servers.entries())
-        if (!server.listening) await this.listen(server, this.hosts[i]!)
+      for (const host of this.hosts) await this.listen(host)
       this.isRefusingConnections = false
     } catch {
-      // Listening on the port again failed. Connections are still refused, and the caller retries later.
+      this.stopListening()
     }
     this.isReopeningListeners = false
-    return !this.isRefusingConnections
   }
 }

@@ -1,11 +1,11 @@
-// Routes every request that does not take the fast path, for both HTTP/1.1 and HTTP/2: RPCs, pages, and
-// tracker requests in less common forms. Tracker requests get the same responses as on the fast path.
+// Routes the requests of HTTP/1.1 and HTTP/2: those on the fast path, RPCs, pages, and tracker requests in
+// less common forms, which get the same responses as on the fast path.
 
 import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from '../../announce/counts.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
 import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
-import { HTTP_UNAVAILABLE, RETRY_AFTER_SECONDS } from './announce/responses.ts'
+import { HTTP_UNAVAILABLE, httpResponse, RETRY_AFTER_SECONDS } from './announce/responses.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
 import { PAGE_HEADERS, type Page, renderPage, textPage } from './pages/pages.ts'
 import { addressText, type ClientAddress } from './request/address.ts'
@@ -36,6 +36,33 @@ export class Router {
 
   constructor(owner: ConnectionOwner) {
     this.owner = owner
+  }
+
+  /**
+   * Returns the HTTP/1.1 response to the request that the fast-path parser has just parsed, or '' if
+   * `connection` will get it later.
+   */
+  routeFastPath(
+    connection: ConnectionSource & ResponseRecipient,
+    nowMs: number,
+    arrivedAtMs?: number,
+  ): string {
+    const { tracker, fastPathParser: request, trustedProxyNetworks } = this.owner
+    const isReady = tracker.tryRespondNow(
+      request.announceOrScrape,
+      request.textContainingQuery,
+      request.queryStartOffset,
+      request.queryEndOffset,
+      connection.isTrustedProxy
+        ? trustedProxyNetworks.clientFromForwardedFor(request.forwardedFor)
+        : connection.client,
+      connection,
+      nowMs,
+      arrivedAtMs,
+    )
+    return isReady
+      ? httpResponse(tracker.lastResponseStatus, tracker.lastResponseBody, request.closeAfterResponse)
+      : ''
   }
 
   /** True if the request's body must be read before it is routed. */

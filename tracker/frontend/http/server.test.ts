@@ -282,7 +282,7 @@ test('delays requests while the read lease is expired', async (t) => {
 })
 
 test('stores an announce even if its client disconnects before the commit', async (t) => {
-  const { replica, port, frontEnd } = await setUp(t)
+  const { replica, port, frontEnd } = await setUp(t, { portable: true })
   replica.commitResultToReport = null
   const socket = connect(port, '127.0.0.1')
   socket.write(`GET /announce?${testAnnounceQuery(1)} HTTP/1.1\r\nHost: t\r\n\r\n`)

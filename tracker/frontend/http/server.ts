@@ -16,13 +16,15 @@ import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/swe
 import { httpResponse } from './announce/responses.ts'
 import { HttpTracker } from './announce/tracker.ts'
 import type { ConnectionOwner, ProtocolUpgradeTarget, TrackedConnection } from './connection-owner.ts'
+import type { Descriptor } from './descriptors.ts'
+import { DirectConnection } from './direct-connection.ts'
 import { FastPathParser } from './fast-path.ts'
 import { Http1Connection } from './http1-connection.ts'
 import { Http2Connection } from './http2-connection.ts'
-import { Listeners } from './listeners.ts'
+import { Listeners, SOCKET_OPTIONS } from './listeners.ts'
 import { type PageDataSources, singleFlight } from './pages/pages.ts'
 import { readProxyPreamble } from './proxy-protocol.ts'
-import { type ClientAddress, parseAddress, TrustedNetworks } from './request/address.ts'
+import { addressText, type ClientAddress, parseAddress, TrustedNetworks } from './request/address.ts'
 import { createHttpCounters, type HttpCounts } from './request/counters.ts'
 import { headerValue, type RequestHead, type RpcHandler } from './request/messages.ts'
 import { Router } from './router.ts'
@@ -101,6 +103,8 @@ export type HttpOptions = PageDataSources & {
   readonly shards?: ShardClient
   /** If absent or null, TLS is disabled. */
   readonly tls?: TlsOptions | null
+  /** If true, Node.js accepts every connection, as it does on systems without native calls. */
+  readonly portable?: boolean
 }
 
 /** The parts of the HTTP server that the gRPC/Connect API handler uses. */
@@ -168,7 +172,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private deferredTasks: Schedulable[] = []
   private bufferedBytes = 0
   private rejectingCount = 0
-  private reportListenerFailure!: (error: Error) => void
+  reportListenerFailure!: (error: Error) => void
   private timeoutCheckTimer: PeriodicClientSweeper | undefined
   private lastConnectionCheckMs = 0
   private readonly deniedNetworks: DeniedNetworks
@@ -181,7 +185,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.trustedProxyNetworks = new TrustedNetworks(options.trustedProxies)
     this.addressQuotas = new AddressQuotas(options.maxConnections)
-    this.listeners = new Listeners(options.hosts, options.port, (socket) => this.onConnection(socket))
+    this.listeners = new Listeners(options.hosts, options.port, this)
     this.listenerFailure = new Promise((resolve) => {
       this.reportListenerFailure = resolve
     })
@@ -239,14 +243,59 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   async listen(): Promise<void> {
-    await this.listeners.open((error) => this.reportListenerFailure(error))
+    await this.listeners.open(this.options.portable)
     this.stallDetector.tick(monotonicMs())
     this.timeoutCheckTimer = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () =>
       this.runTimeoutChecks(),
     )
   }
 
-  private onConnection(socket: Socket): void {
+  onDescriptorsReady(): void {
+    this.stallDetector.noteQueuedInput()
+    this.scheduleIterationEnd()
+  }
+
+  /**
+   * Serves a new connection without a socket if it has sent exactly one fast-path request and is within all
+   * limits. Every other connection gets a socket, so that only `onConnection` rejects or defers one.
+   */
+  onDescriptor(descriptor: Descriptor, client: ClientAddress): void {
+    // This may process other requests, so it must precede the use of the shared parser.
+    this.timeoutCheckTimer?.resumeNormalRate()
+    const { fastPathParser, trustedProxyNetworks } = this
+    const input = descriptor.receive()
+    const isTrustedProxy = trustedProxyNetworks.hasEntries && trustedProxyNetworks.has(addressText(client))
+    const quota = this.addressQuotas.get(client, isTrustedProxy)
+    const source = { client, isTrustedProxy, quota, usesTls: false }
+    if (
+      this.tlsMode !== 'required' &&
+      fastPathParser.tryParseRequest(input, 0) &&
+      fastPathParser.nextRequestOffset === input.length &&
+      !this.isDenied(source) &&
+      !this.isAtAddressLimit(quota) &&
+      this.workBudget.hasBudgetLeftFor(quota)
+    ) {
+      const connection = new DirectConnection(descriptor, source, this)
+      this.httpCounters.connections++
+      this.httpCounters.connectionsDirect++
+      this.addConnection(connection)
+      connection.processParsedRequest()
+    } else this.onConnection(descriptor.toSocket(input, SOCKET_OPTIONS))
+  }
+
+  continueOnSocket(
+    connection: ConnectionSource & TrackedConnection,
+    socket: Socket,
+    unsent: string,
+    close: boolean,
+  ): void {
+    const successor = new Http1Connection(socket, connection, this, monotonicMs())
+    this.connections.delete(connection)
+    this.connections.add(successor)
+    successor.finishPendingResponse(unsent, close)
+  }
+
+  onConnection(socket: Socket): void {
     this.stallDetector.noteQueuedInput()
     const remote = socket.remoteAddress
     const trusted = remote !== undefined && this.trustedProxyNetworks.has(remote)
@@ -296,19 +345,27 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   private admitConnection(socket: Socket, client: ClientAddress, isTrustedProxy: boolean): void {
-    // Reject denied networks. Clients behind a trusted proxy are checked per request instead.
-    if (!isTrustedProxy && this.deniedNetworks.denies(client.v6, client.words)) {
-      this.resetDeniedConnection(socket)
-      return
-    }
     const quota = this.addressQuotas.get(client, isTrustedProxy)
-    if (quota.openConnections >= this.addressQuotas.connectionLimitOf(quota, this.connections.size)) {
-      this.rejectOverPerIpLimit(socket)
-      return
-    }
-    this.addressQuotas.countOpenedConnection(quota, client)
     const source = { client, isTrustedProxy, quota, usesTls: false }
-    this.connections.add(new Http1Connection(socket, source, this, monotonicMs()))
+    if (this.isDenied(source)) this.resetDeniedConnection(socket)
+    else if (this.isAtAddressLimit(quota)) this.rejectOverPerIpLimit(socket)
+    else this.addConnection(new Http1Connection(socket, source, this, monotonicMs()))
+  }
+
+  /**
+   * True if a connection is from a denied network. Clients behind a trusted proxy are checked per request.
+   */
+  private isDenied({ client, isTrustedProxy }: ConnectionSource): boolean {
+    return !isTrustedProxy && this.deniedNetworks.denies(client.v6, client.words)
+  }
+
+  private isAtAddressLimit(quota: AddressQuota): boolean {
+    return quota.openConnections >= this.addressQuotas.connectionLimitOf(quota, this.connections.size)
+  }
+
+  private addConnection(connection: TrackedConnection): void {
+    this.addressQuotas.countOpenedConnection(connection.quota, connection.client)
+    this.connections.add(connection)
     // At the connection limit, stop listening only after this event loop iteration. Closing the listener now
     // would reset the connections in the kernel's accept queue.
     if (this.connections.size >= this.options.maxConnections) setImmediate(this.stopListeningIfAtLimit)
@@ -322,7 +379,10 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   private readonly stopListeningIfAtLimit = (): void => {
-    if (this.connections.size < this.options.maxConnections || this.stopped) return
+    if (this.connections.size >= this.options.maxConnections) this.refuseConnections()
+  }
+
+  refuseConnections(): void {
     if (this.listeners.stopListening()) this.httpCounters.connectionsRefused++
   }
 
@@ -488,10 +548,11 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   /**
-   * Resumes the deferred connections, passes this event loop iteration's swarm changes to the replica thread
-   * as one batch, and watches for their commit results.
+   * Accepts connections, resumes the deferred ones, passes this event loop iteration's swarm changes to the
+   * replica thread as one batch, and watches for their commit results.
    */
   private readonly endEventLoopIteration = (): void => {
+    this.listeners.poller?.dispatch()
     this.iterationEndScheduled = false
     this.workBudget.startNextIteration()
     if (this.tlsHandshakeQueue.startQueuedHandshakes()) this.scheduleIterationEnd()
@@ -568,6 +629,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     )
       await new Promise((resolve) => setTimeout(resolve, TIMEOUT_CHECK_INTERVAL_MS / 5))
     for (const connection of this.connections) connection.close()
+    this.listeners.poller?.close()
     await new Promise((resolve) => setImmediate(resolve))
   }
 }

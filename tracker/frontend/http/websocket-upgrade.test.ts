@@ -17,7 +17,7 @@ async function setUpWebSockets(t: TestContext, http: Partial<HttpOptions> = {}) 
   const { frontEnd, port } = await setUp(t, {
     webSockets: (socket, _request, rest) => {
       handedOff.push(rest.toString('latin1'))
-      socket.resume()
+      socket.resume().on('end', () => socket.destroy())
       socket.write('HTTP/1.1 101 yours\r\n\r\n')
     },
     ...http,
@@ -38,9 +38,8 @@ test('passes the bytes that follow an upgrade request to the WebSocket handler, 
   assert.deepEqual(handedOff, ['\x81\xff'])
   assert.equal((await announce({ port }, 1)).incomplete, 1)
   assert.equal(front.counters().webSockets, 1)
-  const before = front.counters().connectionsNow!
   socket.destroy()
-  await waitUntil(() => front.counters().connectionsNow! < before)
+  await waitUntil(() => front.counters().connectionsNow === 0)
 })
 
 test('accepts a WebTorrent client at the root path', async (t) => {
@@ -87,7 +86,7 @@ test('WebSockets from one address share one work budget and do not affect other 
 })
 
 test('after a WebSocket upgrade, unsent HTTP responses no longer count against the buffer limit', async (t) => {
-  const { handedOff, front, sendAndRead } = await setUpWebSockets(t)
+  const { handedOff, front, sendAndRead } = await setUpWebSockets(t, { portable: true })
   const { socket } = await sendAndRead(rawGetRequest('/scrape?a'))
   // A corked socket behaves like one whose client does not read.
   const { connections } = front as unknown as { connections: Set<{ socket: Socket }> }

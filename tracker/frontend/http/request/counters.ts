@@ -3,7 +3,10 @@
 
 export const HTTP_COUNTER_HELP = {
   connections: 'Connections accepted',
-  connectionsRefused: 'Times that the server stopped listening because it reached --max-http-connections',
+  connectionsDirect:
+    'Connections whose first request was served without a Node.js socket, which takes less CPU',
+  connectionsRefused:
+    'Times that the server stopped listening because it reached --max-http-connections or ran out of file descriptors',
   connectionsOverIpLimit: 'Connections rejected with 503 because their IP address had too many open',
   deniedNetwork: 'Connections and proxied WebSockets rejected because their network is denied',
   connectionsTimedOut: 'Connections closed for being idle or sending an incomplete request',

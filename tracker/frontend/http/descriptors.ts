@@ -1,0 +1,182 @@
+// Accepts and serves TCP connections with system calls, because a Node.js socket object costs more than an
+// announce (docs/decisions/0050-http-without-sockets.md). No call blocks. Where native calls are unavailable
+// (threads/libc.ts), importing this module throws.
+
+import { type BoundSocket, Socket, type SocketConstructorOpts } from 'node:net'
+import { constants } from 'node:os'
+import * as libc from '../../threads/libc.ts'
+import { AF_INET } from '../udp/socket/slots.ts'
+import { type ClientAddress, clientAddressFromBytes } from './request/address.ts'
+
+const { accept4, close, epollControl, epollWait, errno, recv, send } = libc
+const { EAGAIN, EMFILE, ENFILE, ENOBUFS, ENOMEM } = constants.errno
+const OUT_OF_RESOURCES = [EMFILE, ENFILE, ENOBUFS, ENOMEM]
+const O_CLOEXEC = 0o2000000
+const O_NONBLOCK = 0o4000
+const IPPROTO_TCP = 6
+const TCP_NODELAY = 1
+const TCP_DEFER_ACCEPT = 9
+const MSG_NOSIGNAL = 0x4000
+const MSG_MORE = 0x8000
+const EPOLL_CTL_ADD = 1
+const EPOLL_CTL_DEL = 2
+const EPOLLIN = 1
+/** A word of struct epoll_event that belongs to its `data` on both x64, where it is packed, and arm64. */
+const EPOLL_DATA_WORD = 2
+/** Size of struct sockaddr_in6 in bytes. */
+const SOCKADDR_BYTES = 28
+/** The word after the sockaddr in `scratch`, which holds its length. */
+const SOCKADDR_LENGTH_WORD = SOCKADDR_BYTES / 4
+
+/** Maximum number of ready descriptors that are handled per event loop iteration. */
+const MAX_EVENTS_PER_ITERATION = 32
+
+const { words: scratch, address: scratchAddress } = libc.allocateFixedAddressBuffer()
+const ipv4Bytes = new Uint8Array(scratch.buffer, 4, 4)
+const ipv6Bytes = new Uint8Array(scratch.buffer, 8, 16)
+/** Holds the bytes of one `recv` or `send`. */
+const buffer = Buffer.allocUnsafeSlow(32 * 1024)
+const bufferAddress = libc.pointerTo(buffer)
+
+export type DescriptorHandler = {
+  /** Called when `dispatch` has work to do. It must only schedule that call (see `watchReadable`). */
+  onDescriptorsReady(): void
+  onDescriptor(descriptor: Descriptor, client: ClientAddress): void
+  /** Called when a connection cannot be accepted for lack of descriptors or memory. */
+  refuseConnections(): void
+}
+
+/** An epoll instance with the listening sockets and the idle connections of one port. */
+export class DescriptorPoller {
+  private readonly fd = checked(libc.epollCreate(O_CLOEXEC), 'epoll_create1')
+  private readonly callbacksByFd = new Map<number, () => void>()
+  private readonly handler: DescriptorHandler
+  private readonly watcher: { close(): void }
+  private isReady = false
+
+  constructor(handler: DescriptorHandler) {
+    this.handler = handler
+    this.watcher = libc.watchReadable(this.fd, () => {
+      this.isReady = true
+      handler.onDescriptorsReady()
+    })
+  }
+
+  /** Listens on a socket, and returns a function that closes it. Throws an error with an errno `code`. */
+  listen(bound: BoundSocket, backlog: number): () => void {
+    const fd = bound.fd()
+    const stop = (): void => {
+      this.unwatch(fd)
+      bound.close()
+    }
+    try {
+      // Connections inherit TCP_NODELAY. TCP_DEFER_ACCEPT waits up to 1 s for the first bytes of a
+      // connection.
+      scratch[0] = 1
+      for (const option of [TCP_NODELAY, TCP_DEFER_ACCEPT])
+        checked(libc.setsockopt(fd, IPPROTO_TCP, option, scratchAddress, 4), 'setsockopt')
+      checked(libc.listen(fd, backlog), 'listen')
+      checked(
+        this.watch(fd, () => this.accept(fd)),
+        'epoll_ctl',
+      )
+    } catch (error) {
+      stop()
+      throw error
+    }
+    return stop
+  }
+
+  /** Handles ready descriptors. It fetches one event at a time, so that none is about a closed descriptor. */
+  dispatch(): void {
+    if (!this.isReady) return
+    this.isReady = false
+    for (let n = 0; n < MAX_EVENTS_PER_ITERATION && epollWait(this.fd, scratchAddress, 1, 0) === 1; n++)
+      this.callbacksByFd.get(scratch[EPOLL_DATA_WORD]!)?.()
+  }
+
+  private accept(listener: number): void {
+    scratch[SOCKADDR_LENGTH_WORD] = SOCKADDR_BYTES
+    const fd = accept4(listener, scratchAddress, scratchAddress + SOCKADDR_BYTES, O_CLOEXEC | O_NONBLOCK)
+    if (fd >= 0) {
+      const client = clientAddressFromBytes((scratch[0]! & 0xffff) === AF_INET ? ipv4Bytes : ipv6Bytes)
+      this.handler.onDescriptor(new Descriptor(fd, this), client)
+    } else if (OUT_OF_RESOURCES.includes(errno())) this.handler.refuseConnections()
+  }
+
+  /**
+   * Calls `callback` whenever `fd` is readable. Returns the result of epoll_ctl(2), which is 0 on success.
+   */
+  watch(fd: number, callback: () => void): number {
+    this.callbacksByFd.set(fd, callback)
+    scratch[0] = EPOLLIN
+    scratch[EPOLL_DATA_WORD] = fd
+    return epollControl(this.fd, EPOLL_CTL_ADD, fd, scratchAddress)
+  }
+
+  unwatch(fd: number): void {
+    if (this.callbacksByFd.delete(fd)) epollControl(this.fd, EPOLL_CTL_DEL, fd, 0)
+  }
+
+  close(): void {
+    this.isReady = false
+    this.watcher.close()
+    close(this.fd)
+  }
+}
+
+/** An accepted connection. Its user must end with exactly one call of `close` or `toSocket`. */
+export class Descriptor {
+  private readonly fd: number
+  private readonly poller: DescriptorPoller
+
+  constructor(fd: number, poller: DescriptorPoller) {
+    this.fd = fd
+    this.poller = poller
+  }
+
+  /** Returns the bytes that have arrived, one per character. Returns '' if there are none or on an error. */
+  receive(): string {
+    const length = recv(this.fd, bufferAddress, buffer.length, 0)
+    return length > 0 ? buffer.toString('latin1', 0, length) : ''
+  }
+
+  /**
+   * Sends `text`, which has one character per byte, and returns the part that must be sent later. If `isLast`
+   * is true, the kernel waits for `close`, and then sends the data and the FIN in one segment.
+   */
+  send(text: string, isLast: boolean): string {
+    const sent = send(
+      this.fd,
+      bufferAddress,
+      buffer.write(text, 'latin1'),
+      MSG_NOSIGNAL | (isLast ? MSG_MORE : 0),
+    )
+    return sent >= 0 ? text.slice(sent) : errno() === EAGAIN ? text : ''
+  }
+
+  /** Calls `callback` when the client sends more or disconnects. Returns false if that is not possible. */
+  tryWatch(callback: () => void): boolean {
+    return this.poller.watch(this.fd, callback) === 0
+  }
+
+  /** Gives the descriptor to a Node.js socket, which first delivers `input`. */
+  toSocket(input: string, options: SocketConstructorOpts): Socket {
+    this.poller.unwatch(this.fd)
+    const socket = new Socket({ ...options, fd: this.fd })
+    if (input !== '') socket.unshift(input, 'latin1')
+    return socket
+  }
+
+  close(): void {
+    this.poller.unwatch(this.fd)
+    close(this.fd)
+  }
+}
+
+/** Returns the result of a system call, or throws if it has failed. */
+function checked(result: number, call: string): number {
+  if (result >= 0) return result
+  const code = libc.lastErrnoName()
+  throw Object.assign(new Error(`${call} failed with ${code}`), { code })
+}
