@@ -26,6 +26,7 @@ export const OUTCOME_HELP = {
 export type OutcomeName = keyof typeof OUTCOME_HELP
 export const OUTCOME_NAMES = Object.keys(OUTCOME_HELP) as readonly OutcomeName[]
 
+// The order matters: successes come first, then permanent failures, then temporary ones.
 export const SERVED = 0
 export const COMMITTED = 1
 export const SHED = 2
