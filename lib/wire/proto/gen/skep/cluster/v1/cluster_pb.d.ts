@@ -2794,6 +2794,14 @@ export declare type Shard = Message<"skep.cluster.v1.Shard"> & {
    * @generated from field: string last_error = 12;
    */
   lastError: string;
+
+  /**
+   * True if shard 0's leader has tried for two seconds to copy a change of the configuration to this shard. The
+   * shard may then still accept revoked credentials and denied torrents. False if that leader did not respond.
+   *
+   * @generated from field: bool config_behind = 13;
+   */
+  configBehind: boolean;
 };
 
 /**
