@@ -62,7 +62,12 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     tracker: ['Announces, table sizes and floods, beside other trackers', 'load/bench/tracker/main.ts'],
   },
   generate: {
-    docs: ['The option reference pages', 'tracker/config/manual.ts', 'agent/startup/manual.ts'],
+    docs: [
+      'The reference pages of options and limits',
+      'tracker/config/manual.ts',
+      'agent/startup/manual.ts',
+      'tools/limits.ts',
+    ],
     manifests: ['The CRDs, manifests/ and the generated files of the chart', 'tools/chart/generate.ts'],
     proto: ['The protobuf code', 'lib/wire/proto/generate.ts'],
     screenshots: ['Screenshots of every screen of the web UI', 'pwa/e2e/screenshots.ts'],

@@ -21,6 +21,7 @@ export const OUTCOME_HELP = {
   expired: 'May have waited in a buffer for longer than the request timeout',
   shutting_down: 'Arrived while the replica was stopping',
   commit_unknown: 'Was not committed in time, but may still take effect',
+  config_outdated: 'Would have been rejected, but shard 0 may have granted access that this shard lacks',
 } as const
 
 export type OutcomeName = keyof typeof OUTCOME_HELP
@@ -45,6 +46,7 @@ export const SHARD_UNAVAILABLE = 14
 export const EXPIRED = 15
 export const SHUTTING_DOWN = 16
 export const COMMIT_UNKNOWN = 17
+export const CONFIG_OUTDATED = 18
 
 /** Step: the request has passed the checks so far. */
 export const ADMITTED = 32
@@ -77,4 +79,5 @@ export const FAILURE_MESSAGES: Readonly<Record<number, string>> = {
   [EXPIRED]: 'tracker did not read this request in time, try again',
   [SHUTTING_DOWN]: 'tracker is stopping',
   [COMMIT_UNKNOWN]: 'tracker could not store this in time',
+  [CONFIG_OUTDATED]: 'tracker cannot check your access now, try again',
 }

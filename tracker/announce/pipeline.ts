@@ -10,6 +10,7 @@
 
 import { PASSKEYS_OFF } from '../swarm/credentials/credentials.ts'
 import * as announces from '../swarm/queries/announce.ts'
+import { CONFIG_SHARD } from '../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
 import * as addresses from '../swarm/table/address.ts'
 import * as change from '../swarm/table/change.ts'
@@ -146,7 +147,7 @@ export class AnnouncePipeline {
     if (this.isExpired(request.arrivedMs)) return outcomes.EXPIRED
     if (!this.hasLease && !this.routes.isSharded) return outcomes.AWAIT_LEASE
     if (this.deniedNetworks?.denies(request.isIpv6, request.address, request.addressAt) === true)
-      return outcomes.DENIED_NETWORK
+      return this.deny(outcomes.DENIED_NETWORK)
     this.credentialNumber = 0
     if (!this.checksCredentials) return ADMITTED
     const { authenticator } = this
@@ -172,7 +173,7 @@ export class AnnouncePipeline {
     if (admitted !== ADMITTED) return admitted
     if (request.credential !== null) {
       // A browser is listed without its address.
-      if (!isWebPeer(words[at]!) && !this.admitsAddress(request)) return outcomes.DENIED_ADDRESS
+      if (!isWebPeer(words[at]!) && !this.admitsAddress(request)) return this.deny(outcomes.DENIED_ADDRESS)
       this.completeRecord(words, at)
     }
     const wanted = request.numwant < 0 ? defaultNumwantOf(this.controlWords) : request.numwant
@@ -192,7 +193,7 @@ export class AnnouncePipeline {
     // The slot may have moved while its swarm was read.
     if (slot >= 0 && !routes.serves(slot)) return FORWARD
 
-    if (decision === ANNOUNCE_DENIED) return outcomes.DENIED_TORRENT
+    if (decision === ANNOUNCE_DENIED) return this.deny(outcomes.DENIED_TORRENT)
     if (decision === ANNOUNCE_RENEWS_TIMESTAMP) this.queuePeerRefresh(announcer.encodedPeerRefresh)
     else if (decision === ANNOUNCE_READ_CONFLICT && request.mayRetryRead) return RETRY_READ
     else if (decision !== ANNOUNCE_NO_UPDATE) return this.admitChange(request)
@@ -228,7 +229,7 @@ export class AnnouncePipeline {
     if (commitResult === REFUSED) return outcomes.CANNOT_STORE
     if (commitResult !== APPLIED) return outcomes.COMMIT_UNKNOWN
     // The access lists and passkeys of this replica may have been out of date before the commit.
-    if (announcer.isTorrentDenied(words, at)) return outcomes.DENIED_TORRENT
+    if (announcer.isTorrentDenied(words, at)) return this.deny(outcomes.DENIED_TORRENT)
     const isRead = this.selectPeers(request)
     if (!this.routes.servesInfoHash(words, at + CHANGE_INFO_HASH_OFFSET)) return FORWARD
     if (!isRead) return RETRY_READ
@@ -311,7 +312,14 @@ export class AnnouncePipeline {
 
   private unauthorized(reason: number): number {
     this.authFailure = reason
-    return outcomes.UNAUTHORIZED
+    return this.deny(outcomes.UNAUTHORIZED)
+  }
+
+  /** Returns a permanent failure, unless shard 0 may have granted access that this shard does not know of. */
+  private deny(outcome: number): number {
+    const isCurrent =
+      this.routes.localShard === CONFIG_SHARD || this.options.servingState.hasConfigLease(this.nowMs)
+    return isCurrent ? outcome : outcomes.CONFIG_OUTDATED
   }
 }
 

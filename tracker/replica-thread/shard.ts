@@ -26,6 +26,7 @@ export function createShardController(
     name: options.name,
     controlAddress: options.controlAddress ?? '',
     joinAddresses: options.cluster?.shardJoin ?? [],
+    servingState: components.servingState,
     hotTorrentRate: HOT_TORRENT_RATE,
     leaderTerm: () => (member.replica.isLeader && !shutdown.isShuttingDown ? member.term : 0),
     leaderAddress: () => members().find(({ id }) => id === member.replica.status.leader)?.address ?? '',

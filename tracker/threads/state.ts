@@ -16,6 +16,7 @@ const ANNOUNCE_INTERVAL_WORD_INDEX = 1
 const DISK_FULL_WORD_INDEX = 3
 const REPLICA_SLEEPING_WORD_INDEX = 16
 const LEASE_EXPIRY_WORD_INDEX = 8 // The lease expiry is a float64 that occupies words 8 and 9.
+const CONFIG_LEASE_EXPIRY_WORD_INDEX = 10 // Also a float64.
 const BLOCK_REPLICA_THREAD_WORD_INDEX = 24
 /** Index of the word that numbers this member's current period as leader. It holds 0 on other members. */
 const LEADERSHIP_PERIOD_WORD_INDEX = 20
@@ -62,6 +63,15 @@ export class SharedReplicaState {
    */
   setLeaseUntil(ms: number): void {
     this.float64View[LEASE_EXPIRY_WORD_INDEX / 2] = ms
+  }
+
+  /** Sets until when this replica has all acknowledged changes of shard 0 (replica thread only). */
+  setConfigLeaseUntil(ms: number): void {
+    this.float64View[CONFIG_LEASE_EXPIRY_WORD_INDEX / 2] = ms
+  }
+
+  hasConfigLease(nowMs: number): boolean {
+    return nowMs < this.float64View[CONFIG_LEASE_EXPIRY_WORD_INDEX / 2]!
   }
 
   /**

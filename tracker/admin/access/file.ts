@@ -16,6 +16,8 @@ import {
   parseAccessList,
 } from './info-hash-list.ts'
 
+/** Maximum size of a list file. It is read as one string, which has a limit of just under 512 MiB. */
+export const MAX_LIST_FILE_BYTES = 500 * 1024 * 1024
 /** Polling interval in milliseconds. Polling is needed because some file systems emit no change events. */
 const FILE_POLL_INTERVAL_MS = 10_000
 /** Delay before a failed commit is retried, in milliseconds. */
@@ -54,7 +56,7 @@ export type AccessFileWatcher = {
 
 export async function watchAccessFile(options: AccessFileOptions): Promise<AccessFileWatcher> {
   const { path, log } = options
-  const file = new SettledFile(path)
+  const file = new SettledFile(path, MAX_LIST_FILE_BYTES)
   let committed = await readCommittedDigest(options)
   let lastError = ''
   let stopped = false

@@ -18,6 +18,7 @@ import { Store } from '../../swarm/table/store.ts'
 import { type ClusterStateEditor, createClusterStateEditor } from '../control/changes.ts'
 import {
   type AccessFileWatcher,
+  MAX_LIST_FILE_BYTES,
   parseListFile,
   readCommittedDigest,
   saveCommittedDigest,
@@ -121,7 +122,7 @@ async function readStartupListFile(
     listName === 'networks'
       ? ['--deny-networks', NETWORK_ENTRY_TYPE]
       : [`--${listName}-list`, INFO_HASH_ENTRY_TYPE]
-  const found = await new SettledFile(path).readWhenSettled(signal)
+  const found = await new SettledFile(path, MAX_LIST_FILE_BYTES).readWhenSettled(signal)
   if (found.kind === 'stopped' || found.kind === 'unchanged')
     return { path, listName, listId, entryType, flagName, fileText: '', parsedEntries: EMPTY_ACCESS_LIST }
   if (found.kind === 'error')
@@ -148,12 +149,6 @@ const whenAborted = (signal: AbortSignal): Promise<void> =>
     signal.addEventListener('abort', () => resolve(), { once: true })
   })
 
-const doesClusterListMatch = (
-  changes: ClusterStateEditor,
-  list: AccessOrNetworkList,
-  bytes: Uint8Array,
-): boolean => changes.accessListSummary(list).active && Buffer.concat(changes.entries(list)).equals(bytes)
-
 async function commitList(
   changes: ClusterStateEditor,
   list: AccessOrNetworkList,
@@ -161,7 +156,7 @@ async function commitList(
 ): Promise<void> {
   // Skip the commit if the leader already committed the same list from its own file. On a follower the commit
   // would fail, because only the leader can change lists.
-  if (doesClusterListMatch(changes, list, bytes)) return
+  if (await changes.isAccessListEqual(list, bytes)) return
   const changed = await changes.changeAccessList(list, 'replace', null, bytes)
   if (changed.kind !== 'done') throw new Error(changed.reason)
 }
@@ -185,22 +180,24 @@ async function commitStartupList(
     throw new UsageError(`${flagName} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`)
   const until = performance.now() + LEADER_COMMIT_WAIT_MS
   while (!signal.aborted) {
-    if (doesClusterListMatch(changes, listId, parsedEntries.packedEntries)) break
+    const { revision } = changes.accessListSummary(listId)
+    if (await changes.isAccessListEqual(listId, parsedEntries.packedEntries)) break
     const changed = await changes.changeAccessList(listId, 'replace', null, parsedEntries.packedEntries)
     if (changed.kind === 'done') break
     if (changed.kind === 'full' || changed.kind === 'invalid')
       throw new UsageError(`${flagName} ${path}: ${changed.reason}. ${UNREADABLE_LIST_HINT}`)
     const { role } = await replica.status()
-    const shouldGiveUp =
-      role !== 'leader' && (changes.accessListSummary(listId).revision > 0 || performance.now() > until)
-    if (shouldGiveUp) {
+    await wait(COMMIT_RETRY_DELAY_MS, undefined, { signal }).catch(() => {})
+    // The leader commits a long list in several steps.
+    const { active, entries, revision: newest } = changes.accessListSummary(listId)
+    const hasOtherList = revision > 0 && (active || entries === 0)
+    if (role !== 'leader' && newest === revision && (hasOtherList || performance.now() > until)) {
       log.warn(
         { file: path },
         `${flagName} ${path}: the leader did not apply this list; keeping the cluster's current list`,
       )
       return
     }
-    await wait(COMMIT_RETRY_DELAY_MS, undefined, { signal }).catch(() => {})
   }
   if (signal.aborted) return
   await saveCommittedDigest(digestLocation, parsedEntries.sha256Hex)

@@ -1,14 +1,11 @@
 // Reads the cluster's settings and access lists, and changes them through the Raft log, one change at a time.
 // Rejects out-of-range settings and list updates with a stale revision.
 
+import { setImmediate } from 'node:timers/promises'
 import { accessListChangeEntry, deniedNetworksChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
-import {
-  type AccessOperation,
-  ALLOW_LIST,
-  accessListStatus,
-  DENY_LIST,
-  listedInfoHashes,
-} from '../../swarm/table/access.ts'
+import { toWords } from '../../swarm/slots/commands.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import * as access from '../../swarm/table/access.ts'
 import { CTRL_ACCESS_LISTS_OFFSET, MAX_DENIED_NETWORKS } from '../../swarm/table/layout.ts'
 import {
   type AccessOrNetworkList,
@@ -20,6 +17,9 @@ import { type Settings, validateSettings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { CredentialManager } from './credentials.ts'
 import { createRestoreFunction } from './restore.ts'
+
+const NO_HASHES = new Int32Array(0)
+const WORDS_PER_ENTRY = access.MAX_INFO_HASHES_PER_ENTRY * 5
 
 /** Outcome of an administrative change. */
 export type AdminChangeResult =
@@ -88,20 +88,25 @@ export function createClusterStateEditor(
         return await commitEntry(settingsEntry(change))
       }),
     accessListSummary: (list: AccessOrNetworkList) => accessListSummaryOf(store, list),
-    /**
-     * Returns an access list's sorted 20-byte entries: info hashes, or networks (lib/wire/net/network.ts).
-     */
-    entries: (list: AccessOrNetworkList) =>
-      list === DENIED_NETWORKS_LIST
-        ? deniedNetworks(store)
-        : readUnderSeqlock(store, () => listedInfoHashes(store, list)).sort((a, b) => Buffer.compare(a, b)),
+    leaderHint,
+    readAccessList: (list: AccessOrNetworkList, pageToken: number, pageSize: number) =>
+      readAccessList(store, list, pageToken, pageSize),
+    checkAccessCapacity: (count: number) => checkAccessCapacity(store, count),
+    /** Resolves with true if a list is active and has exactly these sorted 20-byte entries. */
+    async isAccessListEqual(list: AccessOrNetworkList, bytes: Uint8Array): Promise<boolean> {
+      const { active, entries } = accessListSummaryOf(store, list)
+      if (!active || entries !== bytes.length / 20) return false
+      return list === DENIED_NETWORKS_LIST
+        ? Buffer.concat(deniedNetworks(store)).equals(bytes)
+        : (await compareAccessList(store, list, toWords(bytes))).missing.length === 0
+    },
     /**
      * Changes an access list. A null `expectedRevision` skips the revision check. `hashes` holds concatenated
      * 20-byte entries.
      */
     changeAccessList: (
       list: AccessOrNetworkList,
-      operation: AccessOperation,
+      operation: access.AccessOperation,
       expectedRevision: number | null,
       hashes: Uint8Array,
     ): Promise<AdminChangeResult> =>
@@ -118,22 +123,100 @@ export function createClusterStateEditor(
             return { kind: 'full', reason: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }
           return await commitEntry(deniedNetworksChangeEntry(operation, before.revision + 1, hashes))
         }
-        const limit = store.buffers.limits.access
-        const others = accessListStatus(store, list === ALLOW_LIST ? DENY_LIST : ALLOW_LIST).entries
-        const adding = operation === 'replace' || operation === 'add' ? hashes.length / 20 : 0
-        const remaining = operation === 'replace' || operation === 'off' ? others : others + before.entries
-        if (adding > 0 && remaining + adding > limit)
-          return {
-            kind: 'full',
-            reason: `the allow list and deny list can hold ${limit} info_hashes in total, but this change needs ${remaining + adding}`,
-          }
-        return await commitEntry(accessListChangeEntry(list, operation, before.revision + 1, hashes))
+        return await changeInfoHashList({ store, commitEntry }, list, operation, toWords(hashes))
       }),
   }
 }
 
+/** Returns a page of sorted 20-byte entries: info hashes, or all networks (lib/wire/net/network.ts). */
+function readAccessList(store: Store, list: AccessOrNetworkList, pageToken: number, pageSize: number) {
+  if (list === DENIED_NETWORKS_LIST) return { entries: deniedNetworks(store), nextPageToken: 0 }
+  const [hashes, nextPageToken = 0] = readUnderSeqlock(store, () => {
+    const records = access.listedRecords(store, list, pageToken, pageSize + 1)
+    return [access.infoHashesOf(store, records.slice(0, pageSize)), records[pageSize]] as const
+  })
+  const entries = Array.from(
+    { length: hashes.length / 5 },
+    (_, i) => new Uint8Array(hashes.buffer, i * 20, 20),
+  )
+  return { entries: entries.sort(Buffer.compare), nextPageToken }
+}
+
+/**
+ * Changes the allow or deny list. A long change takes several log entries. They hold only the difference, so
+ * each torrent is treated either as before or as after the change, even if the change is interrupted.
+ */
+async function changeInfoHashList(
+  { store, commitEntry }: Pick<TableEditor, 'store' | 'commitEntry'>,
+  list: access.AccessList,
+  operation: access.AccessOperation,
+  hashes: Int32Array,
+): Promise<AdminChangeResult> {
+  const { active, entries, revision } = access.accessListStatus(store, list)
+  // An inactive list has entries only after an interrupted change.
+  if (!active && entries > 0 && operation === 'remove') hashes = NO_HASHES
+  const replaces = operation === 'replace' || operation === 'off' || (!active && entries > 0)
+  const adds = operation === 'replace' || operation === 'add'
+  const kept = access.accessEntryCount(store) - (replaces ? entries : 0)
+  const capacity = checkAccessCapacity(store, adds ? kept + hashes.length / 5 : 0)
+  if (capacity.kind !== 'done') return capacity
+  let steps: [access.AccessOperation, Int32Array][] = [[operation, hashes]]
+  if (
+    hashes.length > WORDS_PER_ENTRY ||
+    (replaces && (entries * 5 > WORDS_PER_ENTRY || (!active && entries > 0)))
+  ) {
+    const { missing, extra } = await compareAccessList(store, list, adds ? hashes : NO_HASHES)
+    steps = [
+      ...inSteps('delete', replaces ? extra : adds ? NO_HASHES : hashes),
+      ...inSteps('insert', missing),
+      [adds ? 'add' : operation, NO_HASHES],
+    ]
+    if (operation === 'off') steps.unshift(['deactivate', NO_HASHES])
+  }
+  for (const [i, [step, words]] of steps.entries()) {
+    const bytes = new Uint8Array(words.buffer, words.byteOffset, words.byteLength)
+    const result: AdminChangeResult =
+      access.accessListStatus(store, list).revision === revision + i
+        ? await commitEntry(accessListChangeEntry(list, step, revision + i + 1, bytes))
+        : { kind: 'conflict', reason: 'the list was changed meanwhile' }
+    if (result.kind === 'done') continue
+    return i === 0
+      ? result
+      : { kind: 'unknown', reason: `only a part of the change was applied, so repeat it: ${result.reason}` }
+  }
+  return { kind: 'done' }
+}
+
+const inSteps = (operation: access.AccessOperation, hashes: Int32Array) =>
+  Array.from(
+    { length: Math.ceil(hashes.length / WORDS_PER_ENTRY) },
+    (_, i): [access.AccessOperation, Int32Array] => [
+      operation,
+      hashes.subarray(i * WORDS_PER_ENTRY, (i + 1) * WORDS_PER_ENTRY),
+    ],
+  )
+
+/** Compares a list with `hashes` without blocking the thread for long. */
+async function compareAccessList(store: Store, list: access.AccessList, hashes: Int32Array) {
+  for (const comparison = access.compareAccessList(store, list, hashes); ; await setImmediate()) {
+    const step = comparison.next()
+    if (step.done) return step.value
+  }
+}
+
+/** Checks that this many entries fit into the allow and deny lists of every shard. */
+function checkAccessCapacity(store: Store, count: number): AdminChangeResult {
+  const shards = new ShardRoutes(store).shards()
+  const limit = Math.min(store.buffers.limits.access, ...shards.map((shard) => shard.accessCapacity))
+  if (count <= limit) return { kind: 'done' }
+  return {
+    kind: 'full',
+    reason: `the allow list and deny list can hold ${limit} info_hashes in total, but this change needs at least ${count}; every shard needs 2 KiB of --memory for each`,
+  }
+}
+
 const accessListSummaryOf = (store: Store, list: AccessOrNetworkList): AccessListSummary =>
-  list === DENIED_NETWORKS_LIST ? deniedNetworksStatus(store) : accessListStatus(store, list)
+  list === DENIED_NETWORKS_LIST ? deniedNetworksStatus(store) : access.accessListStatus(store, list)
 
 function toChangeResult(outcome: 'committed' | 'refused' | 'unknown', leaderHint: string): AdminChangeResult {
   if (outcome === 'committed') return { kind: 'done' }

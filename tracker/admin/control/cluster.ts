@@ -4,20 +4,13 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from '@connectrpc/connect'
-import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
-import {
-  AccessList,
-  AccessOperation,
-  Cluster,
-  type StatusResponseSchema,
-} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Cluster, type StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { ShardAccounting } from '../../shard/api/accounting.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
-import { ALLOW_LIST, DENY_LIST, type AccessOperation as Operation } from '../../swarm/table/access.ts'
-import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
 import type { Caller } from '../auth/roles.ts'
+import { accessHandlers } from './access-handlers.ts'
 import { accountingHandlers } from './accounting.ts'
 import { CALLER_CONTEXT_KEY } from './audit.ts'
 import type { ClusterStateEditor } from './changes.ts'
@@ -25,7 +18,7 @@ import { credentialHandlers } from './credential-handlers.ts'
 import { assertChangeSucceeded } from './errors.ts'
 import { type MembershipOperations, membershipHandlers } from './membership-handlers.ts'
 import { changedSettingsOf, toSettingsMessage } from './settings.ts'
-import { shardHandlers } from './shards.ts'
+import { awaitingAllShards, shardHandlers } from './shards.ts'
 import { type TopTalkersReport, toTopResponse } from './top.ts'
 
 export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
@@ -75,13 +68,6 @@ const MAX_STATUS_WATCH_PERIOD_MS = 60_000
 /** Maximum drain duration. */
 const MAX_DRAIN_DURATION_MS = 600_000
 
-const ACCESS_OPERATION_BY_PROTO_ENUM: Readonly<Record<number, Operation>> = {
-  [AccessOperation.REPLACE]: 'replace',
-  [AccessOperation.ADD]: 'add',
-  [AccessOperation.REMOVE]: 'remove',
-  [AccessOperation.OFF]: 'off',
-}
-
 export const clusterServiceRoutes =
   (replica: ControlledReplica) =>
   (router: ConnectRouter): void => {
@@ -95,7 +81,7 @@ export const clusterServiceRoutes =
         Code.Unavailable,
       )
     }
-    router.service(Cluster, {
+    const handlers: Partial<ServiceImpl<typeof Cluster>> = {
       status: () => replica.status(),
       async *watch({ periodMs }, { signal }) {
         const period = periodMs === 0 ? DEFAULT_STATUS_WATCH_PERIOD_MS : periodMs
@@ -115,25 +101,7 @@ export const clusterServiceRoutes =
         assertChangeSucceeded(await stateEditor.changeSettings(changedSettingsOf(request)))
         return { settings: toSettingsMessage(stateEditor.store.settings) }
       },
-      getAccess({ list }) {
-        const { stateEditor } = requireMember()
-        const number = accessListIdOf(list)
-        const { active, revision } = stateEditor.accessListSummary(number)
-        return { active, revision, entries: stateEditor.entries(number) as Uint8Array<ArrayBuffer>[] }
-      },
-      async changeAccess({ list, operation, entries, expectedRevision }) {
-        const { stateEditor } = requireMember()
-        const number = accessListIdOf(list)
-        const named = ACCESS_OPERATION_BY_PROTO_ENUM[operation]
-        if (named === undefined)
-          throw new ConnectError('operation must be replace, add, remove or off', Code.InvalidArgument)
-        if (entries.some((hash) => hash.length !== INFO_HASH_BYTES))
-          throw new ConnectError(`each info_hash must have ${INFO_HASH_BYTES} bytes`, Code.InvalidArgument)
-        assertChangeSucceeded(
-          await stateEditor.changeAccessList(number, named, expectedRevision ?? null, Buffer.concat(entries)),
-        )
-        return stateEditor.accessListSummary(number)
-      },
+      ...accessHandlers(() => requireMember().stateEditor),
       top: () => toTopResponse(requireMember().topTalkers()),
       ...accountingHandlers(
         () => requireMember().stateEditor,
@@ -155,7 +123,11 @@ export const clusterServiceRoutes =
         return { torrents: BigInt(torrentCount), peers: BigInt(peerCount) }
       },
       ...lifecycleHandlers(replica, requireMember),
-    })
+    }
+    router.service(
+      Cluster,
+      awaitingAllShards(handlers, () => requireMember().shardAdmin),
+    )
   }
 
 /**
@@ -217,11 +189,4 @@ function lifecycleHandlers(
       return { options: replica.overridableConfig.listOverridableOptions() }
     },
   }
-}
-
-function accessListIdOf(list: AccessList): AccessOrNetworkList {
-  if (list === AccessList.ALLOW) return ALLOW_LIST
-  if (list === AccessList.DENY) return DENY_LIST
-  if (list === AccessList.NETWORKS) return DENIED_NETWORKS_LIST
-  throw new ConnectError('list must be allow, deny or networks', Code.InvalidArgument)
 }

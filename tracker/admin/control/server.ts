@@ -43,7 +43,7 @@ const UNAUTHENTICATED_CONNECTION_LIMITS = {
 }
 /** Maximum number of authenticated connections. */
 const MAX_AUTHENTICATED_CONNECTIONS = 64
-/** Maximum request size. A list of 131,072 info hashes takes 3 MiB. */
+/** Maximum request size. */
 const MAX_REQUEST_BYTES = 8 * 1024 * 1024
 /** Timeout for receiving a request body. For a streamed restore, it is an idle timeout instead. */
 const REQUEST_BODY_TIMEOUT_MS = 60_000

@@ -1,6 +1,6 @@
 // Control API handlers for shards.
 
-import type { ServiceImpl } from '@connectrpc/connect'
+import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { type ReadStatus, ShardAdmin } from '../../shard/api/admin.ts'
@@ -10,6 +10,8 @@ import { isRoleAtLeast, METHOD_ACCESS_RULES } from '../auth/roles.ts'
 import { readOwnTransfers } from './accounting.ts'
 import { CALLER_CONTEXT_KEY } from './audit.ts'
 
+type Handlers = Partial<ServiceImpl<typeof Cluster>>
+
 /** Creates the operations that span all shards, and serves this replica's part of them to other shards. */
 export const createShardOperations = (store: Store, channels: ShardChannels, readStatus: ReadStatus) => ({
   shardAdmin: new ShardAdmin(store, channels, readStatus),
@@ -17,7 +19,7 @@ export const createShardOperations = (store: Store, channels: ShardChannels, rea
 })
 
 /** Returns the handlers. `admin` throws the client-facing error if the replica is not a member yet. */
-export const shardHandlers = (admin: () => ShardAdmin): Partial<ServiceImpl<typeof Cluster>> => ({
+export const shardHandlers = (admin: () => ShardAdmin): Handlers => ({
   listShards: (_, { values }) =>
     admin().list(
       isRoleAtLeast(values.get(CALLER_CONTEXT_KEY).caller.role, METHOD_ACCESS_RULES.top.requiredRole),
@@ -32,3 +34,39 @@ export const shardHandlers = (admin: () => ShardAdmin): Partial<ServiceImpl<type
     }),
   locateTorrent: ({ infoHash }) => admin().locate(infoHash),
 })
+
+/** The methods that only add credentials, and the other methods that change the configuration. */
+const GRANTING_METHODS = ['addPasskey', 'importPasskeys', 'addKey', 'addToken'] as const
+const RESTRICTING_METHODS = [
+  'changeSettings',
+  'changeAccess',
+  'changeHybridPairs',
+  'revokePasskey',
+  'rotatePasskeyKey',
+  'revokeKey',
+  'revokeToken',
+] as const
+
+/**
+ * Makes the handlers that change the configuration wait until all shards have the change. If a shard does not
+ * get it in time, they fail and name the shard. A new credential succeeds even then, because the response has
+ * its secret, and that shard's rejections are temporary.
+ */
+export function awaitingAllShards(handlers: Handlers, admin: () => ShardAdmin): Handlers {
+  const wrap = (mayFail: boolean) => (method: keyof Handlers) => [
+    method,
+    async (request: { more?: boolean }, context: unknown) => {
+      const response = await (handlers[method] as (...call: unknown[]) => unknown)(request, context)
+      // A request that announces more parts changes nothing yet.
+      const behind = request.more ? [] : await admin().awaitConfig()
+      if (behind.length === 0 || !mayFail) return response
+      throw new ConnectError(
+        `the change is stored, but not yet in effect on shard ${behind.join(' and shard ')}. ` +
+          'It is copied there as soon as possible; check with skep ctl shards',
+        Code.DeadlineExceeded,
+      )
+    },
+  ]
+  const wrapped = [...GRANTING_METHODS.map(wrap(false)), ...RESTRICTING_METHODS.map(wrap(true))]
+  return { ...handlers, ...Object.fromEntries(wrapped) }
+}

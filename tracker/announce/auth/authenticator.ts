@@ -17,7 +17,7 @@ import {
 } from '../../swarm/credentials/credentials.ts'
 import { hashPasskeyWords, PASSKEY_HASH_WORDS } from '../../swarm/credentials/passkey-hash.ts'
 import { CHANGE_PASSKEY_OFFSET, HAS_PASSKEY_FLAG, hasPortZero, isLeave } from '../../swarm/table/change.ts'
-import { CTRL_SIGNING_KEY_GENERATION_OFFSET } from '../../swarm/table/layout.ts'
+import { CTRL_CONFIG_EPOCH_OFFSET, CTRL_SIGNING_KEY_GENERATION_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
 import { CREDENTIAL_KIND_PASSKEY, NO_CREDENTIAL, type PresentedCredential } from './presented-credential.ts'
@@ -156,9 +156,14 @@ export class Authenticator {
       this.macCache = larger
     }
     const cache = this.macCache
-    const generation = this.store.controlWords[CTRL_SIGNING_KEY_GENERATION_OFFSET]
-    if (cache[k] !== generation || cache[k + 1] !== (passkeyNumber | 0))
+    const c = this.store.controlWords
+    // After shard 0 has lost changes, it issues the same generations and numbers again.
+    const tag = c[CTRL_SIGNING_KEY_GENERATION_OFFSET]! ^ c[CTRL_CONFIG_EPOCH_OFFSET]!
+    if (cache[k] !== tag || cache[k + 1] !== (passkeyNumber | 0)) {
       this.computeAndCacheMacs(k, passkeyNumber)
+      cache[k] = tag
+      cache[k + 1] = passkeyNumber
+    }
     return k
   }
 
@@ -183,8 +188,6 @@ export class Authenticator {
         macCache.set(new Int32Array(Uint8Array.from(mac).buffer), code)
       }
     }
-    macCache[k] = generation
-    macCache[k + 1] = passkeyNumber
   }
 
   /**

@@ -10,7 +10,9 @@ import { formatNetwork } from '@skep/wire/net/network.ts'
 import {
   AccessList,
   AccessOperation,
+  type ChangeAccessResponse,
   ChangeAccessResponseSchema,
+  type GetAccessResponse,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
   buildAccessList,
@@ -39,6 +41,9 @@ export const ACCESS_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
+/** Few enough that a call does not keep the replica from serving HTTP announces for long. */
+const ENTRIES_PER_CALL = 32_768
+
 const ACCESS_LISTS_BY_NAME: Readonly<Record<string, AccessList>> = {
   allow: AccessList.ALLOW,
   deny: AccessList.DENY,
@@ -61,9 +66,18 @@ async function runAccessListCommand(
   parseChoice(`access ${listName}`, action, ['list', ...Object.keys(ACCESS_OPERATIONS_BY_NAME)])
   const list = ACCESS_LISTS_BY_NAME[listName]!
   if (action === 'list') {
-    const response = await client.getAccess({ list })
     const networks = list === AccessList.NETWORKS
-    const hashes = response.entries.map((hash) => (networks ? formatNetwork(hash) : hash.toHex()))
+    const hashes: string[] = []
+    let response: GetAccessResponse | undefined
+    do {
+      response = await client.getAccess({
+        list,
+        pageSize: ENTRIES_PER_CALL,
+        pageToken: response?.nextPageToken ?? 0,
+      })
+      for (const hash of response.entries) hashes.push(networks ? formatNetwork(hash) : hash.toHex())
+    } while (response.nextPageToken !== 0)
+    if (!networks) hashes.sort()
     return printResult(
       {
         list: listName,
@@ -86,12 +100,21 @@ async function runAccessListCommand(
       : action === 'off'
         ? new Uint8Array(0)
         : parseEntryArgs(action, args, entryType)
-  const response = await client.changeAccess({
-    list,
-    operation,
-    entries: splitInto20ByteEntries(hashes),
-    expectedRevision: parseArgument('--revision', options.revision, WHOLE_NUMBER),
-  })
+  const expectedRevision = parseArgument('--revision', options.revision, WHOLE_NUMBER)
+  let response: ChangeAccessResponse | undefined
+  for (
+    let end = ENTRIES_PER_CALL * 20;
+    response === undefined || response.uploadId !== 0;
+    end += ENTRIES_PER_CALL * 20
+  )
+    response = await client.changeAccess({
+      list,
+      operation,
+      entries: splitInto20ByteEntries(hashes.subarray(end - ENTRIES_PER_CALL * 20, end)),
+      expectedRevision,
+      more: end < hashes.length,
+      uploadId: response?.uploadId ?? 0,
+    })
   printResult(
     protoJson(ChangeAccessResponseSchema, response),
     `${listName} list ${response.active ? 'active' : 'off'}: ${formatCount(response.entries, 'entry', 'entries')}, revision ${response.revision}`,

@@ -2,6 +2,7 @@
 // a permanent loss of quorum. The replica must be stopped, because the log is locked by one process. Nothing
 // is changed without `--force`.
 
+import { randomInt } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { loadCore } from '@skep/raft'
@@ -10,6 +11,7 @@ import { FAILURE, IO, OK } from '@skep/runtime/exit-codes.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { recoverAsSoleMember } from '../../replica/membership/recover.ts'
 import { returnFilesToOwnerAtExit } from '../../replica-thread/data-dir.ts'
+import { shardEntry } from '../../swarm/slots/commands.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
@@ -46,6 +48,7 @@ async function runRecover({ config, options, json, print, printResult }: CtlCont
         await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES }),
         force,
         MAX_CLUSTER_VERSION,
+        shardEntry({ action: 'new epoch', epoch: randomInt(2 ** 31) }),
       )
       printResult(report, report.messages)
       if (report.error !== null) return FAILURE

@@ -146,10 +146,11 @@ const formatMoves = (verb: string, moves: readonly proto.SlotMove[]): string[] =
   )
 
 const formatShardErrors = ({ shards }: proto.ListShardsResponse): string[] =>
-  shards.flatMap(({ id, phase, leader, lastError }) => {
+  shards.flatMap(({ id, phase, leader, lastError, configBehind }) => {
     if (phase === ShardPhase.REMOVED) return []
-    if (leader === '') return `shard ${id} has no reachable leader`
-    return lastError === '' ? [] : `the last migration step of shard ${id} failed: ${lastError}`
+    const behind = configBehind ? [`shard ${id} does not have the newest configuration`] : []
+    if (leader === '') return [`shard ${id} has no reachable leader`, ...behind]
+    return lastError === '' ? behind : `the last migration step of shard ${id} failed: ${lastError}`
   })
 
 function formatShardRow(shard: proto.Shard): string[] {

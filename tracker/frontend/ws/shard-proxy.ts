@@ -35,6 +35,7 @@ const UNREACHED_OUTCOMES = [
   outcomes.SHARD_UNAVAILABLE,
   outcomes.EXPIRED,
   outcomes.SHUTTING_DOWN,
+  outcomes.CONFIG_OUTDATED,
 ]
 
 type TorrentRequest = Exclude<WebRequest, { kind: 'scrape' }>

@@ -6,7 +6,14 @@
 // start applies them normally, which keeps the directory and snapshots consistent. The term is incremented,
 // so that no entries from an old leader can follow.
 
-import { type ConfChange, type ConfState, type Core, ENTRY_CONF_CHANGE_V2, type Entry } from '@skep/raft'
+import {
+  type ConfChange,
+  type ConfState,
+  type Core,
+  ENTRY_CONF_CHANGE_V2,
+  ENTRY_NORMAL,
+  type Entry,
+} from '@skep/raft'
 import {
   type Directory,
   directoryAfterConfChange,
@@ -37,13 +44,15 @@ export type ForcedRecoveryReport = {
 
 /**
  * Replays a stopped replica's log in `core` and, with `force`, writes the new configuration. Idempotent.
- * `clusterVersion` is the highest cluster version that this program supports.
+ * `clusterVersion` is the highest cluster version that this program supports. `notice` is an entry that
+ * tells the state machine about the recovery.
  */
 export const recoverAsSoleMember = async (
   log: LogStore,
   core: Core,
   force: boolean,
   clusterVersion: number,
+  notice?: Uint8Array,
 ): Promise<ForcedRecoveryReport> => {
   const identity = log.encodedIdentity === null ? null : decodeIdentity(log.encodedIdentity, clusterVersion)
   const error = recoveryObstacle(log, identity)
@@ -61,6 +70,8 @@ export const recoverAsSoleMember = async (
   const entries = removalEntries(log, confState, id)
   const report = describeRecovery(log, identity, confState, directory, others)
   if (!force || entries.length === 0) return report
+  if (notice !== undefined)
+    entries.push({ index: entries.at(-1)!.index + 1, term: 0, type: ENTRY_NORMAL, data: notice })
   const term = report.term + 1
   const last = entries.at(-1)!.index
   await log.append({

@@ -12,7 +12,9 @@ import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard, type ShardInfo, type SlotMove } from '../../swarm/slots/ring/topology.ts'
 import { fillOf } from '../../swarm/slots/slot-data.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import { monotonicMs } from '../../threads/state.ts'
 import { type AdminRequest, type ReplicaReport, ShardCaller } from '../control/calls.ts'
+import { awaitConfig } from '../control/config-sync.ts'
 import { handleRequestWithoutShards } from '../control/coordinator.ts'
 import { sendCallsOver } from '../control/encoding.ts'
 import { collectLoad, type DeploymentLoad } from '../control/load.ts'
@@ -121,6 +123,11 @@ export class ShardAdmin {
     }
   }
 
+  /** Waits until the other shards have this replica's configuration. Resolves with those that do not. */
+  awaitConfig(): Promise<number[]> {
+    return awaitConfig(this.caller, this.store, { nowMs: monotonicMs, pause: setTimeout })
+  }
+
   locate(infoHash: Uint8Array): MessageInitShape<typeof proto.LocateTorrentResponseSchema> {
     const { routes } = this
     if (infoHash.length === 0 || infoHash.length % INFO_HASH_BYTES !== 0)
@@ -219,5 +226,8 @@ function shardMessageOf(shard: ShardInfo, owners: readonly number[], load: Deplo
     readReplicas: shard.readReplicas,
     fill: leader?.fill ?? 0,
     lastError: leader?.lastError ?? '',
+    configBehind:
+      shard.phase !== 'removed' &&
+      load.replicas.some(({ report }) => report?.shardsBehind.includes(shard.id)),
   }
 }

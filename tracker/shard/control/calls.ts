@@ -1,6 +1,7 @@
 // The calls that control shards: their messages, and how a caller finds a shard's leader.
 
-import type { ConfigProgress } from '../../swarm/slots/config.ts'
+import type { ConfigProgress } from '../../swarm/slots/commands.ts'
+import type { ConfigReport } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import {
@@ -29,7 +30,7 @@ export type RoutingReport = {
 export type Gossip = Registration & {
   /** Null from a shard that has not registered yet. */
   readonly report: RoutingReport | null
-  readonly config: ConfigProgress
+  readonly config: ConfigReport
   readonly isMigrating: boolean
   /** Why the shard cannot import slots now, or ''. */
   readonly importBlocker: string
@@ -47,6 +48,8 @@ export type ReplicaReport = {
   readonly torrentRates: readonly (readonly [string, number])[]
   readonly outgoing: Migration | null
   readonly lastError: string
+  /** From shard 0's leader: the shards that have not confirmed its configuration for a while. */
+  readonly shardsBehind: readonly number[]
 }
 
 export type AdminRequest =
@@ -55,7 +58,7 @@ export type AdminRequest =
   | { readonly action: 'rebalance'; readonly isDryRun: boolean }
   | { readonly action: 'cancel'; readonly reason: string }
 
-/** The request and the result of each call. Only `report` is also served by followers. */
+/** The request and the result of each call. Only `report` and `config` are also served by followers. */
 type ShardMethods = {
   readonly gossip: [Gossip, Gossip]
   /** Commits the payload, which is a log entry. */
@@ -63,6 +66,8 @@ type ShardMethods = {
   readonly measure: [null, ShardSize]
   readonly admin: [AdminRequest, { readonly moves: SlotMove[]; readonly topologyVersion: number }]
   readonly report: [null, ReplicaReport]
+  readonly config: [null, ConfigReport]
+  readonly 'newest config': [null, ConfigProgress]
 }
 export type ShardMethod = keyof ShardMethods
 export type ResultOf<M extends ShardMethod> = ShardMethods[M][1]

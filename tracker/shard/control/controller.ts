@@ -2,11 +2,12 @@
 // other leaders and moves its slots, and shard 0's leader coordinates and distributes the configuration. Each
 // of these tasks starts from the replicated state, so any of them may fail or be interrupted at any point.
 
-import { configEntriesFor, configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
+import { configProgressOf, configReportOf } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { capacityOf, fillOf, measureSlots } from '../../swarm/slots/slot-data.ts'
 import type { ReplicaReport, ShardCall, ShardResponse } from './calls.ts'
+import { copyConfigTo, renewConfigLease } from './config-sync.ts'
 import { Coordinator } from './coordinator.ts'
 import { LoadMeter } from './load.ts'
 import { handOverAccounting, migrateSlots, nextOwnMove, TargetFull } from './migration.ts'
@@ -16,6 +17,9 @@ import { ShardRequestError } from './plan.ts'
 const GOSSIP_INTERVAL_MS = 1000
 const LOAD_REVIEW_INTERVAL_MS = 5000
 const RETRY_DELAY_MS = 500
+const CONFIG_LEASE_INTERVAL_MS = 500
+/** A shard is reported as behind once it has lacked a change of the configuration for this long. */
+const CONFIG_BEHIND_AFTER_MS = 2000
 /** Minimum time between two log messages about the failures of one task. */
 const FAILURE_LOG_INTERVAL_MS = 60_000
 
@@ -26,6 +30,7 @@ export class ShardController {
   private readonly coordinator: Coordinator
   private readonly loadMeter: LoadMeter
   private readonly tasksByName = new Map<string, Task>()
+  private readonly behindSinceMsByShard = new Map<number, number>()
   private gossipedTopologyVersion = 0
 
   constructor(host: ShardHost) {
@@ -41,17 +46,17 @@ export class ShardController {
     if (!routes.isSharded) return
     this.loadMeter.updateIfDue(host.nowMs())
     const { topology, isRemoved } = routes.state()
-    if (host.leaderTerm() === 0 || isRemoved) return
     const isCoordinator = routes.localShard === CONFIG_SHARD
+    if (!isCoordinator && topology !== null && !isRemoved)
+      this.startIfDue('checking the configuration', CONFIG_LEASE_INTERVAL_MS, () => renewConfigLease(node))
+    if (host.leaderTerm() === 0 || isRemoved) return void this.behindSinceMsByShard.clear()
     // The coordinator spreads a new topology at once.
     const isUrgent = isCoordinator && topology?.version !== this.gossipedTopologyVersion
     this.gossipedTopologyVersion = topology?.version ?? 0
     for (const id of topology === null ? [CONFIG_SHARD] : routes.shards().map((shard) => shard.id)) {
       if (id === routes.localShard) continue
       this.startIfDue(`gossip with shard ${id}`, GOSSIP_INTERVAL_MS, () => node.gossipWith(id), isUrgent)
-      const gossip = isCoordinator ? node.recentGossipOf(id) : null
-      if (gossip !== null && isConfigBehind(gossip.config, configProgressOf(host.table.store)))
-        this.startIfDue(`copying the configuration to shard ${id}`, 0, () => this.copyConfigTo(id))
+      if (isCoordinator) this.reconcileConfigOf(id)
     }
     if (topology === null) return
     this.startIfDue('migration', 0, () => this.moveData())
@@ -67,6 +72,11 @@ export class ShardController {
     if (call.shard !== routes.localShard || clusterId === '' || !['', clusterId].includes(call.clusterId))
       throw new Error(`${host.name} is not a replica of shard ${call.shard}`)
     if (call.method === 'report') return { result: this.ownReport() }
+    if (call.method === 'config') {
+      // A change is waiting for its copies, so they start now.
+      if (routes.localShard === CONFIG_SHARD) this.tick()
+      return { result: configReportOf(host.table) }
+    }
     if (host.leaderTerm() === 0) return { leaderAddress: host.leaderAddress() }
     try {
       return { result: await this.handleLeaderCall(call, payload) }
@@ -77,7 +87,7 @@ export class ShardController {
   }
 
   private async handleLeaderCall(
-    call: Exclude<ShardCall, { method: 'report' }>,
+    call: Exclude<ShardCall, { method: 'report' | 'config' }>,
     payload: Uint8Array,
   ): Promise<unknown> {
     const { node } = this
@@ -92,6 +102,8 @@ export class ShardController {
         const { incoming, handOvers } = routes.state()
         return { incoming, handOvers }
       }
+      case 'newest config':
+        return configProgressOf(host.table.store)
       case 'measure': {
         const slots: number[][] = []
         for (const _ of measureSlots(host.table.store, routes, slots)) await host.pause(0)
@@ -119,19 +131,25 @@ export class ShardController {
       ...this.loadMeter.rates(),
       outgoing: routes.state().outgoing,
       lastError: isLeader ? (this.tasksByName.get('migration')?.error ?? '') : '',
+      shardsBehind: [...this.behindSinceMsByShard].flatMap(([shard, sinceMs]) =>
+        host.nowMs() - sinceMs > CONFIG_BEHIND_AFTER_MS ? shard : [],
+      ),
     }
   }
 
-  private async copyConfigTo(shard: number): Promise<void> {
-    const { node } = this
-    const term = node.host.leaderTerm()
-    const { config } = await node.gossipWith(shard)
-    node.assertLeader(term)
-    for (const entry of configEntriesFor(node.host.table, config)) {
-      await node.callLeader(shard, 'commit', null, entry)
-      node.assertLeader(term)
-    }
-    await node.gossipWith(shard)
+  /** Copies shard 0's configuration to a shard that has another, and notes since when it has. */
+  private reconcileConfigOf(shard: number): void {
+    const { node, behindSinceMsByShard } = this
+    const own = configProgressOf(node.host.table.store)
+    const config = node.recentGossipOf(shard, Number.POSITIVE_INFINITY)?.config
+    if (config?.epoch === own.epoch && config.version === own.version)
+      return void behindSinceMsByShard.delete(shard)
+    behindSinceMsByShard.getOrInsert(shard, node.host.nowMs())
+    if (node.recentGossipOf(shard) === null) return
+    this.startIfDue(`copying the configuration to shard ${shard}`, 0, async () => {
+      await copyConfigTo(node, shard)
+      behindSinceMsByShard.delete(shard)
+    })
   }
 
   /** Cleans up after earlier migrations, and runs the next ones. */

@@ -3,6 +3,7 @@
 // gossip and carry it out themselves. All progress is in the logs, so a new leader simply continues.
 
 import { MAX_TOPOLOGY_BYTES } from '../../swarm/slots/applier.ts'
+import { configReportOf } from '../../swarm/slots/config.ts'
 import { HAND_OVER_DONE } from '../../swarm/slots/hand-over.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { EPOCH_SHIFT } from '../../swarm/slots/ring/routes.ts'
@@ -39,7 +40,6 @@ export class Coordinator {
   /** Records a new shard, or the addresses of a known one. The first new shard makes this cluster shard 0. */
   async register(gossip: Gossip): Promise<void> {
     const { host, routes } = this.node
-    const { accounting } = host.table
     const known = findShard(routes.topology(), gossip.id)
     const isKnown = known?.clusterId === gossip.clusterId
     // A shard that has a topology and is not in this one was removed, and must not register again.
@@ -49,10 +49,11 @@ export class Coordinator {
         : gossip.report !== null
     )
       return
-    if (!isKnown && gossip.hybridCapacity < accounting.hybridPairs.table.highWaterMark)
+    const { hybridRecords, accessRecords } = configReportOf(host.table)
+    if (!isKnown && (gossip.hybridCapacity < hybridRecords || gossip.accessCapacity < accessRecords))
       throw new ShardRequestError(
         'full',
-        `shard ${gossip.id} has no room for the registered hybrid torrents; give it more --memory`,
+        `shard ${gossip.id} has no room for the hybrid torrents or the access lists of shard 0; give it more --memory`,
       )
     await this.changeTopology((topology) => plan.withRegistration(topology, gossip))
     if (!isKnown) host.log('note', `shard ${gossip.id} registered`)

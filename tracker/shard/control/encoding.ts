@@ -9,7 +9,15 @@ const NEWLINE = 10
 /**
  * A commit may take the replica's request timeout. A measurement scans the table, and `admin` waits for it.
  */
-const TIMEOUT_MS_BY_METHOD = { report: 1000, gossip: 2000, commit: 4000, measure: 30_000, admin: 40_000 }
+const TIMEOUT_MS_BY_METHOD = {
+  report: 1000,
+  config: 1000,
+  'newest config': 1000,
+  gossip: 2000,
+  commit: 4000,
+  measure: 30_000,
+  admin: 40_000,
+}
 
 export const sendCallsOver =
   (channels: ShardChannels): SendCall =>

@@ -3,6 +3,7 @@
 
 import { isSameAttempt } from '../../swarm/slots/applier.ts'
 import { NO_PAYLOAD, shardEntry } from '../../swarm/slots/commands.ts'
+import { configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
 import { HAND_OVER_DONE, readHandOverChunk } from '../../swarm/slots/hand-over.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard, type Migration, type SlotMove } from '../../swarm/slots/ring/topology.ts'
@@ -37,7 +38,8 @@ export async function migrateSlots(node: ShardNode, move: SlotMove, requestRate:
   const { routes, host } = node
   const term = host.leaderTerm()
   const target = await node.gossipWith(move.to)
-  if (target.importBlocker !== '' || target.config.version < routes.configVersion) return false
+  if (target.importBlocker !== '' || isConfigBehind(target.config, configProgressOf(host.table.store)))
+    return false
   const isBusy = requestRate > BUSY_REQUEST_RATE
   const peersPerSlot =
     host.table.store.peerCount / routes.owners().filter((owner) => owner === move.from).length

@@ -5,10 +5,11 @@
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import { importBlocker } from '../../swarm/slots/applier.ts'
 import { type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
-import { configProgressOf } from '../../swarm/slots/config.ts'
+import { configReportOf } from '../../swarm/slots/config.ts'
 import { SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
+import type { SharedReplicaState } from '../../threads/state.ts'
 import { type Gossip, type RoutingReport, type SendCall, ShardCaller } from './calls.ts'
 import { ShardRequestError } from './plan.ts'
 
@@ -20,6 +21,7 @@ export type ShardHost = {
   readonly joinAddresses: readonly string[]
   /** Requests per second for one torrent at which its shard should get a read replica. */
   readonly hotTorrentRate: number
+  readonly servingState: Pick<SharedReplicaState, 'setConfigLeaseUntil'>
   /** Returns the Raft term if this replica is the leader, otherwise 0. */
   leaderTerm(): number
   /** Returns the replica address of this shard's leader, or '' if it is unknown. */
@@ -85,8 +87,9 @@ export class ShardNode extends ShardCaller {
       clusterId: host.table.store.clusterId,
       addresses: host.memberAddresses(),
       hybridCapacity: host.table.accounting.hybridPairs.table.layout.capacity,
+      accessCapacity: host.table.store.buffers.limits.access,
       report: this.routingReport(),
-      config: configProgressOf(host.table.store),
+      config: configReportOf(host.table),
       isMigrating: incoming !== null || outgoing !== null,
       importBlocker: importBlocker(routes, 0, []),
     }
@@ -133,9 +136,9 @@ export class ShardNode extends ShardCaller {
       this.lastGossipByShard.set(gossip.id, { gossip, atMs: this.host.nowMs() })
   }
 
-  /** Returns the latest gossip of a shard, or null if it has not been reachable lately. */
-  recentGossipOf(shard: number): Gossip | null {
+  /** Returns the latest gossip of a shard, or null if there is none within `maxAgeMs`. */
+  recentGossipOf(shard: number, maxAgeMs = REACHABLE_FOR_MS): Gossip | null {
     const last = this.lastGossipByShard.get(shard)
-    return last !== undefined && this.host.nowMs() - last.atMs < REACHABLE_FOR_MS ? last.gossip : null
+    return last !== undefined && this.host.nowMs() - last.atMs < maxAgeMs ? last.gossip : null
   }
 }

@@ -16,7 +16,13 @@ function topologyOf(shards: number): Topology {
   const empty: Topology = { deploymentId: '', version: 1, ringKey: [], shards: [], plan: [], pauseReason: '' }
   const registered = range(shards).reduce(
     (topology, id) =>
-      plan.withRegistration(topology, { id, clusterId: `c${id}`, addresses: [], hybridCapacity: 1 }),
+      plan.withRegistration(topology, {
+        id,
+        clusterId: `c${id}`,
+        addresses: [],
+        hybridCapacity: 1,
+        accessCapacity: 1,
+      }),
     empty,
   )
   return plan.withShards(registered, range(shards), { phase: 'active' })
@@ -90,7 +96,14 @@ test('impossible requests are rejected with the reason', () => {
   assert.throws(() => plan.withShardsDraining(topology, owners, [7]), /there is no shard 7/)
   assert.throws(() => plan.withShardsAdded(topology, owners, [2]), /shard 2 has not registered/)
   assert.throws(
-    () => plan.withRegistration(topology, { id: 1, clusterId: 'other', addresses: [], hybridCapacity: 1 }),
+    () =>
+      plan.withRegistration(topology, {
+        id: 1,
+        clusterId: 'other',
+        addresses: [],
+        hybridCapacity: 1,
+        accessCapacity: 1,
+      }),
     /shard 1 is already the cluster c1/,
   )
   const size = { slots: ALL_SLOTS.map(() => [1, 10, 0]), capacity: [5000, 10_000, 100] }

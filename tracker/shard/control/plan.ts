@@ -56,11 +56,14 @@ function withPlan(topology: Topology, from: readonly number[], to: readonly numb
 export const withEvenPlacement = (topology: Topology, owners: readonly number[]): Topology =>
   withPlan(topology, owners, placeSlots(owners, shardsInPhase(topology, 'active')))
 
-export type Registration = Pick<ShardInfo, 'id' | 'clusterId' | 'addresses' | 'hybridCapacity'>
+export type Registration = Pick<
+  ShardInfo,
+  'id' | 'clusterId' | 'addresses' | 'hybridCapacity' | 'accessCapacity'
+>
 
 /** Records a new shard as `standby`, or the current addresses of a known one. */
 export function withRegistration(topology: Topology, shard: Registration): Topology {
-  const { id, clusterId, addresses, hybridCapacity } = shard
+  const { id, clusterId, addresses, hybridCapacity, accessCapacity } = shard
   const known = findShard(topology, id)
   if (known?.clusterId === clusterId)
     return known.phase === 'removed' ? topology : withShards(topology, [id], { addresses })
@@ -72,7 +75,16 @@ export function withRegistration(topology: Topology, shard: Registration): Topol
     )
   const serial = Math.max(-1, ...topology.shards.map((each) => each.serial)) + 1
   const phase = id === CONFIG_SHARD ? 'active' : 'standby'
-  const added: ShardInfo = { id, clusterId, serial, phase, addresses, readReplicas: 0, hybridCapacity }
+  const added: ShardInfo = {
+    id,
+    clusterId,
+    serial,
+    phase,
+    addresses,
+    readReplicas: 0,
+    hybridCapacity,
+    accessCapacity,
+  }
   return {
     ...topology,
     shards: [...topology.shards.filter((each) => each !== known), added].sort((a, b) => a.id - b.id),

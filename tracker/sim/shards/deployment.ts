@@ -16,6 +16,7 @@ import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { SnapshotRestorer, takeSnapshot, usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
+import { clearAccessIndex } from '../../swarm/table/access.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocateTableBuffers, type StoreBuffers } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
@@ -113,6 +114,7 @@ export class SimReplica {
       controlAddress: '',
       joinAddresses: deployment.shards[0]?.replicas.map(({ address }) => address) ?? [],
       hotTorrentRate: 1000,
+      servingState: this.servingState,
       leaderTerm: () => this.believedTerm,
       leaderAddress: () => shard.leader?.address ?? '',
       memberAddresses: () => shard.replicas.map(({ address }) => address),
@@ -322,6 +324,7 @@ export class SimDeployment {
   releaseTables(): void {
     for (const { store } of this.shards.flatMap(({ replicas }) => replicas)) {
       clearCredentialIndexes(store)
+      clearAccessIndex(store)
       for (const [i, bytes] of usedBytesPerBuffer(store).entries())
         new Uint8Array(store.buffers[BUFFER_NAMES[i]!]).fill(0, 0, bytes)
       spareTables.push(store.buffers)

@@ -8,15 +8,19 @@ import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import * as credentialEntries from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
 import * as entries from '../../swarm/entries/entry.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { chunkWithoutSecrets, loadTableFromChunks } from '../../swarm/machine/backup-conversion.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
+import { configEntriesFor, configReportOf } from '../../swarm/slots/config.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { takeSnapshot } from '../../swarm/snapshot/snapshot.ts'
-import { ALLOW_LIST, isTorrentAllowed } from '../../swarm/table/access.ts'
+import { ALLOW_LIST, accessListStatus, isTorrentAllowed } from '../../swarm/table/access.ts'
 import * as change from '../../swarm/table/change.ts'
+import { allocateTableBuffers } from '../../swarm/table/layout.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
+import { Store } from '../../swarm/table/store.ts'
 import { hasSettled } from './checkers.ts'
 import { SimDeployment, type SimShard } from './deployment.ts'
 
@@ -213,6 +217,30 @@ test('other shards follow imports, revocations, keys, lists and the clock of con
   const ids = new ConnectionIds(first.learner.store)
   ids.generateForAddress(1, 0, 0, 0)
   assert.ok(new ConnectionIds(store).isValidForAddress(ids.idLowWord, ids.idHighWord, 1, 0, 0, 0))
+})
+
+test('a shard that is ahead of shard 0, as after a rollback of its data, takes the configuration of shard 0', async () => {
+  const scenario = new Scenario()
+  await scenario.add(1)
+  const [first, second] = scenario.shards as [SimShard, SimShard]
+  const { store } = second.learner
+  const lost = new EntryApplier(new Store(allocateTableBuffers(store.buffers.limits, true)), {
+    onChangesApplied() {},
+    onBatch() {},
+  })
+  for (const entry of first.log) lost.apply(entry)
+  lost.apply(entries.accessListChangeEntry(ALLOW_LIST, 'add', 0, new Uint8Array(20)))
+  lost.apply(entries.hybridPairsEntry(false, new Uint8Array(40).fill(1)))
+  for (const entry of configEntriesFor(
+    lost.tableWriter,
+    configReportOf(second.learner.applier.tableWriter),
+    1,
+  ))
+    second.commit(entry)
+  assert.equal(accessListStatus(store, ALLOW_LIST).entries, 1)
+  await scenario.runUntil(() => hasSettled(scenario), scenario.clock.now() + 60_000)
+  assert.deepEqual(accessListStatus(store, ALLOW_LIST), { active: false, entries: 0, revision: 0 })
+  assert.equal(second.learner.applier.tableWriter.accounting.hybridPairs.table.count, 0)
 })
 
 test('a shard with a hot torrent gains read replicas and sheds cold slots once', async () => {

@@ -56,10 +56,10 @@ export class HybridPairs {
     }
   }
 
-  /** Returns a copy of the used records of a page, for other shards. */
-  readPage(page: number): Int32Array {
+  /** Returns a copy of a page's records below the number `max`, for other shards. */
+  readPage(page: number, max: number): Int32Array {
     const { table } = this
-    const end = Math.min(table.highWaterMark, (page + 1) * HYBRID_PAIRS_PER_PAGE)
+    const end = Math.min(max, (page + 1) * HYBRID_PAIRS_PER_PAGE)
     return table.words.slice(table.offsetOf(page * HYBRID_PAIRS_PER_PAGE), table.offsetOf(end))
   }
 

@@ -104,22 +104,14 @@ export function startRevocationSweep(store: Store): void {
   store.controlWords[CTRL_REVOCATION_BACKLOG_OFFSET] = store.controlWords[CTRL_ACCOUNTS_OFFSET]!
 }
 
-/**
- * Overwrites a record under its seqlock. Word 0 of `words` is ignored. `configVersion` is the version of
- * shard 0's configuration at which the record changed.
- */
-export function replaceRecord(
-  store: Store,
-  k: number,
-  words: Int32Array,
-  configVersion = store.controlWords[CTRL_CONFIG_VERSION_OFFSET]!,
-): void {
+/** Overwrites a record under its seqlock. Word 0 of `words` is ignored. */
+export function replaceRecord(store: Store, k: number, words: Int32Array): void {
   const { credentialRecords, cow } = store
   forEachChainOf(store, k, removeFromChain)
   if (cow.isSnapshotActive) cow.copyBeforeWrite(CREDENTIALS_BUFFER_INDEX, k * 4, (k + CREDENTIAL_WORDS) * 4)
   Atomics.add(credentialRecords, k, 1)
   for (let i = 1; i < CREDENTIAL_WORDS; i++) credentialRecords[k + i] = words[i]!
-  credentialRecords[k + CREDENTIAL_CONFIG_VERSION_OFFSET] = configVersion
+  credentialRecords[k + CREDENTIAL_CONFIG_VERSION_OFFSET] = store.controlWords[CTRL_CONFIG_VERSION_OFFSET]!
   Atomics.add(credentialRecords, k, 1)
   forEachChainOf(store, k, addToChain)
 }

@@ -48,7 +48,15 @@ export const PART_TYPE_PEER_CHANGES = 0
 export const PART_TYPE_PEER_REFRESHES = 1
 export const PART_TYPE_PUBLICATIONS = 2
 
-export const ACCESS_OPERATIONS: readonly AccessOperation[] = ['replace', 'add', 'remove', 'off']
+export const ACCESS_OPERATIONS: readonly AccessOperation[] = [
+  'replace',
+  'add',
+  'remove',
+  'off',
+  'insert',
+  'delete',
+  'deactivate',
+]
 
 /** Secret key of the hash tables: four random words. */
 export type HashKey = readonly number[]

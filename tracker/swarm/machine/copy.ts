@@ -1,5 +1,5 @@
 // Copies a table into canonical form under another hash key, for backups and for the tables restored from
-// them. Torrents keep their order, peers and list entries are sorted, and nothing reveals the old layout or
+// them. Torrents and list entries keep their order, peers are sorted, and nothing reveals the old layout or
 // deleted data. WebSocket peers are not copied, because they belong to this cluster's connections. Neither
 // table may be in use.
 
@@ -13,7 +13,9 @@ import {
   accessListStatus,
   changeAccessList,
   DENY_LIST,
-  listedInfoHashes,
+  infoHashesOf,
+  listedRecords,
+  REVISIONS_BASE_OFFSET,
 } from '../table/access.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import {
@@ -160,14 +162,6 @@ function copyPeerSet(
 
 function copyAccessList(from: Store, to: Store, list: typeof ALLOW_LIST | typeof DENY_LIST): void {
   const { active, revision } = accessListStatus(from, list)
-  to.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list] =
-    from.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list]!
-  if (!active) return
-  const hashes = listedInfoHashes(from, list).map((hash) => Buffer.from(hash))
-  hashes.sort(Buffer.compare)
-  const bytes = new Uint8Array(Buffer.concat(hashes))
-  to.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list] = 0
-  changeAccessList(to, list, 'replace', revision, new Int32Array(bytes.buffer))
-  to.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list] =
-    from.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list]!
+  if (active) changeAccessList(to, list, 'add', 0, infoHashesOf(from, listedRecords(from, list)))
+  to.controlWords[REVISIONS_BASE_OFFSET + list] = revision
 }

@@ -7,7 +7,7 @@ import { TableWriter } from '../peers/table.ts'
 import { addCredentialTotals } from '../slots/hand-over.ts'
 import { capacityOf, exportSlots, fillOf, importChunk, purgeRecords } from '../slots/slot-data.ts'
 import { sortedTorrentOffsets } from '../snapshot/restore-chunks.ts'
-import { ALLOW_LIST, accessListStatus, DENY_LIST } from '../table/access.ts'
+import { accessEntryCount } from '../table/access.ts'
 import * as layout from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import { rehashTable } from './backup-conversion.ts'
@@ -45,7 +45,7 @@ export function resizeTable(backup: Store, memoryBytes: number, hashKey: HashKey
   const limits = layout.tableLimitsForMemory(memoryBytes, before.details)
   if (limits.torrents === before.torrents) return backup
   const table = rehashTable(backup, hashKey)
-  const listed = accessListStatus(table, ALLOW_LIST).entries + accessListStatus(table, DENY_LIST).entries
+  const listed = accessEntryCount(table)
   const hybrids = new TableWriter(table).accounting.hybridPairs.table.count
   if (listed <= limits.access && hybrids <= layout.hybridPairTableLayout(limits).capacity) {
     const resized = new TableWriter(rehashTable(withoutSwarms(table, hashKey), hashKey, limits))

@@ -11,7 +11,7 @@
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import * as layout from '../../swarm/table/layout.ts'
 import type { HandOverCommand, ImportCommand, MergeCommand, ShardCommand } from './commands.ts'
-import { applyConfigCommand } from './config.ts'
+import { applyConfigCommand, startConfigEpoch } from './config.ts'
 import { applyHandOver } from './hand-over.ts'
 import { ALL_SLOTS } from './ring/ring.ts'
 import { EPOCH_SHIFT, FROZEN_FLAG, type ShardRoutes } from './ring/routes.ts'
@@ -42,6 +42,7 @@ export class ShardApplier {
 
   apply(command: ShardCommand, payload: Int32Array): void {
     if (command.action === 'merge') this.merge(command, payload)
+    else if (command.action === 'new epoch') startConfigEpoch(this.table.store, command)
     else if (this.routes.topology() === null) return
     else if (command.action === 'freeze') this.freeze(command.migration)
     else if (command.action === 'release') this.finishOutgoing(command.attempt, true)

@@ -36,12 +36,32 @@ export type ImportCommand = {
   readonly configVersion: number
 }
 
-/** A part of shard 0's configuration at `version` (config.ts). */
-export type ConfigCommand = { readonly version: number } & (
+/** How much of shard 0's configuration a shard has (config.ts). */
+export type ConfigProgress = { readonly epoch: number; readonly version: number }
+
+export type ConfigPart =
   | { readonly action: 'credentials' }
   | { readonly action: 'hybrids'; readonly page: number }
+  | { readonly action: 'access' }
+  | { readonly action: 'networks'; readonly active: boolean; readonly revision: number }
   | { readonly action: 'config'; readonly controlWords: readonly (readonly number[])[] }
-)
+
+/** A part of a copy of shard 0's configuration. `after` is the tag of the previous part. */
+export type ConfigCommand = ConfigPart & {
+  readonly after: number
+  readonly tag: number
+  /** The bit mask of the access lists that have been active since the copy began. */
+  readonly activeLists: number
+}
+
+/** Tells shard 0 that it may have lost changes of the configuration. The other shards ignore it. */
+export type NewEpochCommand = {
+  readonly action: 'new epoch'
+  /** A random word. */
+  readonly epoch: number
+  /** If set, the command takes effect only if this progress of another shard proves the loss. */
+  readonly ahead?: ConfigProgress
+}
 
 /** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
 export type HandOverCommand = {
@@ -62,6 +82,7 @@ export type ShardCommand =
   | { readonly action: 'purge' }
   | ImportCommand
   | ConfigCommand
+  | NewEpochCommand
   | HandOverCommand
 
 export const shardEntry = (command: ShardCommand, payload: Int32Array = NO_PAYLOAD): Uint8Array =>

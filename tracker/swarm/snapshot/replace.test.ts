@@ -16,7 +16,7 @@ import {
 } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { SwarmMachine } from '../machine/machine.ts'
-import { DENY_LIST, listedInfoHashes } from '../table/access.ts'
+import { DENY_LIST, listedRecords } from '../table/access.ts'
 import {
   COMPLETED_EVENT_FLAG,
   HAS_PEER_DETAILS_FLAG,
@@ -288,7 +288,7 @@ test('skips peers that have expired under the local settings and torrents that t
   to.assertTablesEqual()
   assert.ok(to.store.peerCount > 0 && to.store.peerCount < from.store.peerCount)
   assert.equal(to.store.findTorrentOffset(new Int32Array(5).fill(2), 0), -1)
-  assert.equal(listedInfoHashes(to.store, DENY_LIST).length, 1)
+  assert.equal(listedRecords(to.store, DENY_LIST).length, 1)
   // No expired peers were restored, so the sweep removes nothing.
   const { peerCount } = to.store
   to.advanceTimeBuckets(3)

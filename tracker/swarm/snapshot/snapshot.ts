@@ -9,9 +9,11 @@
 
 import { buildCredentialIndexes, clearCredentialIndexes } from '../credentials/record-writer.ts'
 import { retiredIndexMemory } from '../peers/torrent-index.ts'
+import { ACCESS_HIGH_WATER_OFFSET, buildAccessIndex, clearAccessIndex } from '../table/access.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { COW_BLOCK_BYTES } from '../table/cow.ts'
 import {
+  ACCESS_RECORD_WORDS,
   ACCOUNT_WORDS,
   CREDENTIAL_WORDS,
   CTRL_ACCOUNTS_OFFSET,
@@ -106,7 +108,7 @@ export function usedBytesPerBuffer(store: Store): number[] {
     torrentRecords: c[CTRL_TORRENT_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
     extensionRecords: c[CTRL_EXTENSION_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
     hashDirectories: c[CTRL_DIRECTORY_HIGH_WATER_OFFSET]! * 4,
-    accessListSlots: store.buffers.accessListSlots.byteLength,
+    accessRecords: c[ACCESS_HIGH_WATER_OFFSET]! * ACCESS_RECORD_WORDS * 4,
     ipv4Peers: pages(store.peers4) * 64 * 12,
     ipv4PageMetadata: pages(store.peers4) * 32,
     ipv4PeerDetails: details ? pages(store.peers4) * 64 * 48 : 0,
@@ -130,12 +132,7 @@ export function usedBytesPerBuffer(store: Store): number[] {
  * Buffers of the table in which only scattered slots are written, so that most of their pages are not
  * resident.
  */
-const SPARSELY_WRITTEN_BUFFERS = new Set([
-  'accessListSlots',
-  'trafficAccounts',
-  'transferSessions',
-  'hybridPairs',
-])
+const SPARSELY_WRITTEN_BUFFERS = new Set(['trafficAccounts', 'transferSessions', 'hybridPairs'])
 
 /** Returns the parts of the table that are written throughout and are therefore fully resident in memory. */
 export function residentMemoryRanges(store: Store): Uint8Array[] {
@@ -290,6 +287,7 @@ export class SnapshotRestorer {
           `the snapshot needs the table limit ${name} = ${value}, but this replica has ${localLimits[name as keyof TableLimits]}`,
         )
     clearCredentialIndexes(this.store)
+    clearAccessIndex(this.store)
     Atomics.store(this.store.controlWords, CTRL_SHARD_SEQLOCK_OFFSET, 0)
     // Do not clear the memory of earlier, smaller torrent indexes. It is already zero, and writing it would
     // make it resident again.
@@ -312,6 +310,7 @@ export class SnapshotRestorer {
       throw new ClusterVersionUnsupported(this.store.clusterVersion)
     this.store.hashing.reloadHashKey()
     buildCredentialIndexes(this.store)
+    buildAccessIndex(this.store)
   }
 }
 

@@ -219,15 +219,15 @@ test('finds access list entries of any pattern within a few probes', () => {
     )
     let probeCount = 0
     const { store } = world
-    const slots = store.accessListSlots.length / 6
+    const { accessIndex, accessRecords, buffers } = store
     for (const hash of hashes) {
-      let slot = store.hashInfoHash(Int32Array.from(hash), 0) & (store.accessListSlots.length / 6 - 1)
+      let link = accessIndex[(store.hashInfoHash(Int32Array.from(hash), 0) >>> 1) % buffers.limits.access]!
       for (
         probeCount++;
-        hash.some((w, j) => store.accessListSlots[slot * 6 + j] !== w);
-        slot = (slot + 1) % slots
-      )
+        link !== 0 && hash.some((w, j) => accessRecords[(link - 1) * 6 + j] !== w);
         probeCount++
+      )
+        link = accessIndex[buffers.limits.access + link - 1]!
       assert.ok(!isTorrentAllowed(store, Int32Array.from(hash), 0))
     }
     assert.ok(probeCount / KEYS_PER_PATTERN < 2, `${name}: ${probeCount / KEYS_PER_PATTERN}`)

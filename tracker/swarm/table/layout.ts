@@ -254,6 +254,9 @@ export const CTRL_IS_SHARDED_OFFSET = 1024
 export const CTRL_LOCAL_SHARD_OFFSET = 1025
 /** Offset of the version of the configuration that shard 0 has, or that another shard has copied from it. */
 export const CTRL_CONFIG_VERSION_OFFSET = 1026
+/** Offsets of the epoch of that version, and of the tag of the last part copied (swarm/slots/config.ts). */
+export const CTRL_CONFIG_EPOCH_OFFSET = 1027
+export const CTRL_CONFIG_TAG_OFFSET = 1030
 /** Offset of the milliseconds (float64) by which the deployment's shared clock is ahead of cluster time. */
 export const CTRL_SHARED_CLOCK_LEAD_OFFSET = 1028
 /** Offset of one word per slot of the ring (tracker/swarm/slots/ring/routes.ts). */
@@ -306,7 +309,7 @@ export type StoreBuffers = {
   readonly torrentRecords: SharedArrayBuffer
   readonly extensionRecords: SharedArrayBuffer
   readonly hashDirectories: SharedArrayBuffer
-  readonly accessListSlots: SharedArrayBuffer
+  readonly accessRecords: SharedArrayBuffer
   readonly ipv4Peers: SharedArrayBuffer
   readonly ipv4PageMetadata: SharedArrayBuffer
   readonly ipv4PeerDetails: SharedArrayBuffer
@@ -329,6 +332,8 @@ export type StoreBuffers = {
   readonly countsBeforeWrite: SharedArrayBuffer
   /** Indexes of `credentialRecords` (tracker/swarm/credentials/credential-index.ts). Not in snapshots. */
   readonly credentialIndex: SharedArrayBuffer
+  /** The index of `accessRecords` (access.ts). Not in snapshots. */
+  readonly accessIndex: SharedArrayBuffer
   /** This replica's request counts per slot (tracker/swarm/slots/ring/routes.ts). Not in snapshots. */
   readonly slotRequests: SharedArrayBuffer
 }
@@ -367,12 +372,9 @@ const indexLog2SizeFor = (torrents: number): number => {
   return level
 }
 
-/** Returns the number of 6-word slots in the access table, for a load factor of at most 1/2. */
-export const accessSlotCount = (entries: number): number => {
-  let n = 64
-  while (n < entries * 2) n *= 2
-  return n
-}
+export const ACCESS_RECORD_WORDS = 6
+/** A backup of release 0.5.0 has its access list entries anywhere in this many records. */
+export const OLD_ACCESS_RECORD_COUNT = 262_144
 
 /** Fractions of the memory for torrents, IPv4 peers, IPv6 peers and publications. */
 const MEMORY_FRACTIONS_BY_TABLE_PART = [0.27, 0.43, 0.15, 0.05] as const
@@ -380,7 +382,7 @@ const MEMORY_FRACTIONS_BY_TABLE_PART = [0.27, 0.43, 0.15, 0.05] as const
 /**
  * Divides `bytes` of memory into capacities: 27 % for torrents, 43 % for IPv4 peers, 15 % for IPv6 peers, 5 %
  * for publications, and the rest for extensions, directories and tags. Untouched pages cost nothing, so the
- * split only decides what fills up first.
+ * split only decides what fills up first. The access lists get one entry of 32 bytes per 2 KiB.
  */
 export function tableLimitsForMemory(bytes: number, details: boolean): TableLimits {
   const extra = details ? PEER_DETAIL_BYTES : 0
@@ -400,7 +402,7 @@ export function tableLimitsForMemory(bytes: number, details: boolean): TableLimi
     pages6: pages(six, 24 + extra),
     pagesTags: pages(0.05, 8),
     directoryWords: Math.max(4096, Math.min(1 << 26, Math.floor((bytes * 0.02) / 4))),
-    access: 131_072,
+    access: Math.max(1 << 17, Math.min(1 << 23, Math.floor(bytes / 2048))),
     publications: Math.max(1024, Math.floor((bytes * names) / 64)),
     details,
   }
@@ -488,6 +490,7 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
   const shared = (bytes: number) => new SharedArrayBuffer(Math.ceil(bytes / 65536) * 65536)
   const units4 = limits.pages4 * UNITS_PER_PAGE
   const units6 = limits.pages6 * UNITS_PER_PAGE
+  const accessRecords = Math.max(limits.access, OLD_ACCESS_RECORD_COUNT)
   return {
     limits,
     hasStrongMemoryOrder,
@@ -496,7 +499,7 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
     torrentRecords: shared(limits.torrents * TORRENT_RECORD_WORDS * 4),
     extensionRecords: shared(limits.extensions * TORRENT_RECORD_WORDS * 4),
     hashDirectories: shared(limits.directoryWords * 4),
-    accessListSlots: shared(accessSlotCount(limits.access) * 24),
+    accessRecords: shared(accessRecords * ACCESS_RECORD_WORDS * 4),
     ipv4Peers: shared(units4 * IPV4_IPV6_TAG_UNIT_BYTES[0]),
     ipv4PageMetadata: shared(limits.pages4 * PAGE_METADATA_WORDS * 4),
     ipv4PeerDetails: shared(limits.details ? units4 * PEER_DETAIL_BYTES : 0),
@@ -516,6 +519,7 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
     transferFeed: shared(transferFeedCapacity(limits) * TRANSFER_FEED_RECORD_WORDS * 4),
     countsBeforeWrite: shared(3 * 4),
     credentialIndex: shared(2 * CREDENTIAL_INDEX_WORDS * 4),
+    accessIndex: shared((limits.access + accessRecords) * 4),
     slotRequests: shared(REQUEST_SAMPLES * 8 * 4),
   }
 }

@@ -13,7 +13,7 @@ import { bufferIndexOf, type Store } from './store.ts'
 const SEQLOCK_OFFSET = CTRL_DENIED_NETWORKS_OFFSET
 const NETWORK_COUNT_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 1
 const LIST_ACTIVE_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 2
-const LIST_REVISION_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 3
+export const NETWORKS_REVISION_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 3
 /** Identifies the list of denied networks, as ALLOW_LIST and DENY_LIST identify the info_hash lists. */
 export const DENIED_NETWORKS_LIST = 3
 export type AccessOrNetworkList = AccessList | typeof DENIED_NETWORKS_LIST
@@ -21,7 +21,7 @@ export type AccessOrNetworkList = AccessList | typeof DENIED_NETWORKS_LIST
 export const deniedNetworksStatus = ({ controlWords }: Store) => ({
   active: controlWords[LIST_ACTIVE_OFFSET] === 1,
   entries: controlWords[NETWORK_COUNT_OFFSET]!,
-  revision: controlWords[LIST_REVISION_OFFSET]! >>> 0,
+  revision: controlWords[NETWORKS_REVISION_OFFSET]! >>> 0,
 })
 
 /** Returns the denied networks, sorted, with 20 bytes each. */
@@ -49,7 +49,7 @@ export function changeDeniedNetworks(
   networks: Uint8Array,
 ): boolean {
   const { controlWords } = store
-  const now = controlWords[LIST_REVISION_OFFSET]! >>> 0
+  const now = controlWords[NETWORKS_REVISION_OFFSET]! >>> 0
   if (revision !== 0 && revision <= now) return false
   const rows = new Map<string, Uint8Array>()
   const keep = operation === 'add' || operation === 'remove'
@@ -72,7 +72,7 @@ export function changeDeniedNetworks(
   controlWords[NETWORK_COUNT_OFFSET] = sorted.length
   controlWords[LIST_ACTIVE_OFFSET] =
     operation === 'off' || (operation === 'remove' && sorted.length === 0) ? 0 : 1
-  controlWords[LIST_REVISION_OFFSET] = revision === 0 ? now + 1 : revision
+  controlWords[NETWORKS_REVISION_OFFSET] = revision === 0 ? now + 1 : revision
   Atomics.add(controlWords, SEQLOCK_OFFSET, 1)
   return true
 }

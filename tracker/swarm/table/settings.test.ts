@@ -21,7 +21,7 @@ import {
   accessListStatus,
   DENY_LIST,
   isTorrentAllowed,
-  listedInfoHashes,
+  listedRecords,
 } from './access.ts'
 import {
   BOGON_ADDRESS,
@@ -184,7 +184,7 @@ test('the deny list overrides the allow list, old list revisions are ignored, an
   assert.equal(classify(7), ANNOUNCE_DENIED, 'an old revision is ignored')
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'add', 2, testInfoHashBytes(7)))
   assert.equal(classify(7), ANNOUNCE_NEEDS_COMMIT)
-  assert.equal(listedInfoHashes(w.store, ALLOW_LIST).length, 3)
+  assert.equal(listedRecords(w.store, ALLOW_LIST).length, 3)
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'replace', 3, testInfoHashBytes()))
   assert.equal(classify(1), ANNOUNCE_DENIED, 'an empty allow list allows nothing')
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'off', 4, testInfoHashBytes()))

@@ -56,7 +56,7 @@ export const BUFFER_NAMES = [
   'torrentRecords',
   'extensionRecords',
   'hashDirectories',
-  'accessListSlots',
+  'accessRecords',
   'ipv4Peers',
   'ipv4PageMetadata',
   'ipv4PeerDetails',
@@ -97,7 +97,8 @@ export class Store {
   declare readonly torrentIndex: Int32Array<SharedArrayBuffer>
   declare readonly torrentRecords: Int32Array<SharedArrayBuffer>
   declare readonly extensionRecords: Int32Array<SharedArrayBuffer>
-  declare readonly accessListSlots: Int32Array<SharedArrayBuffer>
+  declare readonly accessRecords: Int32Array<SharedArrayBuffer>
+  declare readonly accessIndex: Int32Array<SharedArrayBuffer>
   declare readonly publicationBlocks: Int32Array<SharedArrayBuffer>
   declare readonly credentialRecords: Int32Array<SharedArrayBuffer>
   declare readonly credentialIndex: Int32Array<SharedArrayBuffer>
@@ -120,7 +121,8 @@ export class Store {
     this.torrentIndex = new Int32Array(buffers.torrentIndex)
     this.torrentRecords = new Int32Array(buffers.torrentRecords)
     this.extensionRecords = new Int32Array(buffers.extensionRecords)
-    this.accessListSlots = new Int32Array(buffers.accessListSlots)
+    this.accessRecords = new Int32Array(buffers.accessRecords)
+    this.accessIndex = new Int32Array(buffers.accessIndex)
     this.publicationBlocks = new Int32Array(buffers.publicationBlocks)
     this.credentialRecords = new Int32Array(buffers.credentialRecords)
     this.credentialIndex = new Int32Array(buffers.credentialIndex)

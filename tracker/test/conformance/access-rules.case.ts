@@ -1,9 +1,12 @@
 // The conformance rules about who may announce: addresses, access lists and passkeys.
 
 import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { until } from '@skep/testing/harness/wait.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
+import { CONFIG_WAIT_MS } from '../../shard/control/config-sync.ts'
 import type { Action, Cell, Rule } from './cell.case.ts'
-import { type Deployment, randomId } from './deployment.case.ts'
+import { type Deployment, randomId, WAIT_MS } from './deployment.case.ts'
 import { exceptBrowsers, NO_ENDPOINT } from './swarm-rules.case.ts'
 
 const INVALID = /invalid, expired or revoked/
@@ -162,6 +165,39 @@ export const ACCESS_RULES: readonly Rule[] = [
           await (await cell.connect({ passkey: IMPORTED[0]! })).scrape(),
           /over UDP/,
         )
+    },
+  },
+  {
+    name: 'accepts a passkey as soon as its addition is acknowledged',
+    settings: REQUIRED,
+    async check(cell) {
+      await cell.join({ passkey: await addPasskey(cell) })
+    },
+  },
+  {
+    name: 'rejects a client only temporarily while shard 0 is unreachable',
+    settings: REQUIRED,
+    notApplicable: ({ isForwarded }) => isForwarded && 'The forwarding replica is shard 0.',
+    async *check(cell) {
+      const unknown = await cell.connect({ passkey: 'AB12'.repeat(8) })
+      const denied = await cell.connect({
+        passkey: IMPORTED[0]!,
+        infoHash: await cell.deployment.newTorrent(),
+      })
+      await cell.deployment.deny('DENY', [denied.fields.infoHash])
+      yield async ({ forwarder }) => {
+        forwarder.program.kill('SIGSTOP')
+        await sleep(CONFIG_WAIT_MS)
+      }
+      for (const client of [unknown, denied]) await client.fails('config_outdated')
+      await cell.join({ passkey: IMPORTED[0]! })
+      yield async (deployment) => {
+        deployment.forwarder.program.kill('SIGCONT')
+        await until('exact counts', WAIT_MS, async () => (await deployment.miscounts()).length === 0)
+        await deployment.waitForConfiguration()
+      }
+      await unknown.fails('unauthorized')
+      await denied.fails('denied_torrent')
     },
   },
   {

@@ -32,6 +32,7 @@ const FAILURES: { readonly [name in OutcomeName]?: readonly [RegExp, number, Cod
   expired: [/did not read this request in time/, 503, Code.Unavailable, 'silence'],
   shard_unavailable: [/shard of this torrent is unavailable/, 503, Code.Unavailable, 'silence'],
   commit_unknown: [/could not store this in time/, 503, Code.DeadlineExceeded, 'silence'],
+  config_outdated: [/cannot check your access now/, 503, Code.Unavailable, 'silence'],
 }
 
 export type ProtocolName = keyof typeof PROTOCOLS

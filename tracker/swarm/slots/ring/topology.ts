@@ -23,6 +23,8 @@ export type ShardInfo = {
   readonly readReplicas: number
   /** Number of hybrid torrents that the shard's table can hold. */
   readonly hybridCapacity: number
+  /** Number of access list entries that it can hold. */
+  readonly accessCapacity: number
 }
 
 /** Slots that are to move to the shard `to`. A slot that this shard already owns is done. */

@@ -930,6 +930,20 @@ export declare type GetAccessRequest = Message<"skep.cluster.v1.GetAccessRequest
    * @generated from field: skep.cluster.v1.AccessList list = 1;
    */
   list: AccessList;
+
+  /**
+   * The maximum number of info-hashes in the response. The default and the limit is 131,072.
+   *
+   * @generated from field: uint32 page_size = 2;
+   */
+  pageSize: number;
+
+  /**
+   * The next_page_token of the previous page, or 0 for the first page.
+   *
+   * @generated from field: uint32 page_token = 3;
+   */
+  pageToken: number;
 };
 
 /**
@@ -953,13 +967,20 @@ export declare type GetAccessResponse = Message<"skep.cluster.v1.GetAccessRespon
   revision: number;
 
   /**
-   * The sorted entries, 20 bytes each. An entry is an info-hash or a network. A network is a 32-bit prefix
+   * The page's sorted entries, 20 bytes each. An entry is an info-hash or a network. A network is a 32-bit prefix
    * length followed by an IPv6 address. IPv4 networks are mapped into ::ffff:0:0/96, so their prefix lengths
    * are 97 to 128.
    *
    * @generated from field: repeated bytes entries = 3;
    */
   entries: Uint8Array[];
+
+  /**
+   * 0 on the last page. The pages have each entry that was on the list from the first call to the last.
+   *
+   * @generated from field: uint32 next_page_token = 4;
+   */
+  nextPageToken: number;
 };
 
 /**
@@ -995,6 +1016,21 @@ export declare type ChangeAccessRequest = Message<"skep.cluster.v1.ChangeAccessR
    * @generated from field: optional uint32 expected_revision = 4;
    */
   expectedRevision?: number | undefined;
+
+  /**
+   * True if more entries follow in another request, because a request is limited to 8 MiB. The leader then only
+   * keeps the entries in memory. It holds one such upload at a time.
+   *
+   * @generated from field: bool more = 5;
+   */
+  more: boolean;
+
+  /**
+   * The upload_id of the previous response, if that request had `more`. Its entries are part of this change.
+   *
+   * @generated from field: uint32 upload_id = 6;
+   */
+  uploadId: number;
 };
 
 /**
@@ -1021,6 +1057,13 @@ export declare type ChangeAccessResponse = Message<"skep.cluster.v1.ChangeAccess
    * @generated from field: uint32 entries = 3;
    */
   entries: number;
+
+  /**
+   * Set if the request had `more`.
+   *
+   * @generated from field: uint32 upload_id = 4;
+   */
+  uploadId: number;
 };
 
 /**

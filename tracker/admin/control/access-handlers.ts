@@ -1,0 +1,68 @@
+// Control API handlers for the access lists. A long list is read in pages and uploaded in parts.
+
+import { randomInt } from 'node:crypto'
+import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import { AccessList, AccessOperation, type Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { ALLOW_LIST, DENY_LIST, type AccessOperation as Operation } from '../../swarm/table/access.ts'
+import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
+import type { ClusterStateEditor } from './changes.ts'
+import { assertChangeSucceeded } from './errors.ts'
+
+/** Maximum number of info_hashes in one response. */
+const MAX_ACCESS_PAGE_SIZE = 131_072
+
+const ACCESS_OPERATION_BY_PROTO_ENUM: Readonly<Record<number, Operation>> = {
+  [AccessOperation.REPLACE]: 'replace',
+  [AccessOperation.ADD]: 'add',
+  [AccessOperation.REMOVE]: 'remove',
+  [AccessOperation.OFF]: 'off',
+}
+
+/** Returns the handlers. `editor` throws the client-facing error if the replica is not a member yet. */
+export function accessHandlers(editor: () => ClusterStateEditor): Partial<ServiceImpl<typeof Cluster>> {
+  /** The parts of the unfinished upload. Each part changes its ID, so that none can be lost or repeated. */
+  let upload = { id: 0, parts: [] as Uint8Array[] }
+  return {
+    getAccess({ list, pageSize, pageToken }) {
+      const number = accessListIdOf(list)
+      const { active, revision } = editor().accessListSummary(number)
+      const size = Math.min(pageSize || MAX_ACCESS_PAGE_SIZE, MAX_ACCESS_PAGE_SIZE)
+      return { active, revision, ...editor().readAccessList(number, pageToken, size) }
+    },
+    async changeAccess({ list, operation, entries, expectedRevision, more, uploadId }) {
+      const number = accessListIdOf(list)
+      const named = ACCESS_OPERATION_BY_PROTO_ENUM[operation]
+      if (named === undefined)
+        throw new ConnectError('operation must be replace, add, remove or off', Code.InvalidArgument)
+      if (entries.some((hash) => hash.length !== INFO_HASH_BYTES))
+        throw new ConnectError(`each info_hash must have ${INFO_HASH_BYTES} bytes`, Code.InvalidArgument)
+      const leaderHint = more || uploadId !== 0 ? await editor().leaderHint() : ''
+      if (leaderHint !== '') throw new ConnectError(leaderHint, Code.Unavailable)
+      if (uploadId !== 0 && uploadId !== upload.id)
+        throw new ConnectError(
+          'another upload or a new leader has interrupted this upload; nothing was changed, so try again',
+          Code.Aborted,
+        )
+      const parts = [...(uploadId === 0 ? [] : upload.parts), Buffer.concat(entries)]
+      if (uploadId !== 0) upload = { id: 0, parts: [] }
+      if (more) {
+        const count = parts.reduce((sum, { length }) => sum + length / INFO_HASH_BYTES, 0)
+        assertChangeSucceeded(editor().checkAccessCapacity(count))
+        upload = { id: randomInt(1, 2 ** 31), parts: parts.filter(({ length }) => length > 0) }
+        return { uploadId: upload.id }
+      }
+      assertChangeSucceeded(
+        await editor().changeAccessList(number, named, expectedRevision ?? null, Buffer.concat(parts)),
+      )
+      return editor().accessListSummary(number)
+    },
+  }
+}
+
+function accessListIdOf(list: AccessList): AccessOrNetworkList {
+  if (list === AccessList.ALLOW) return ALLOW_LIST
+  if (list === AccessList.DENY) return DENY_LIST
+  if (list === AccessList.NETWORKS) return DENIED_NETWORKS_LIST
+  throw new ConnectError('list must be allow, deny or networks', Code.InvalidArgument)
+}

@@ -1,0 +1,81 @@
+// Keeps all shards in step with shard 0 (docs/decisions/0051-configuration-across-shards.md).
+// Shard 0's leader copies its changes, a change waits for the copies, and a replica of another shard rejects
+// clients permanently only while it holds a configuration lease.
+
+import { configEntriesFor, configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
+import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
+import type { ShardInfo } from '../../swarm/slots/ring/topology.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import type { ResultOf, ShardCaller } from './calls.ts'
+import type { ShardHost, ShardNode } from './node.ts'
+
+/** How long a replica relies on shard 0's word that it has the newest configuration. */
+const LEASE_MS = 3000
+/** How long a change waits for a shard whose copy makes no progress. Its leases have ended by then. */
+export const CONFIG_WAIT_MS = LEASE_MS + 500
+const MAX_WAIT_MS = 60_000
+/** Once one replica of a shard has a change, the others get this long to apply it. */
+const FOLLOWER_WAIT_MS = 250
+const POLL_INTERVAL_MS = 10
+
+/** Brings a shard up to the configuration of this replica, which is the leader of shard 0. */
+export async function copyConfigTo(node: ShardNode, shard: number): Promise<void> {
+  const { host } = node
+  const term = host.leaderTerm()
+  const { config } = await node.gossipWith(shard)
+  const [epoch = 0, tag = 0] = host.randomKey()
+  // Either shard 0 has lost changes, or this replica has not applied them yet. After a commit, it has.
+  if (isConfigBehind(configProgressOf(host.table.store), config))
+    await node.commit({ action: 'new epoch', epoch, ahead: config })
+  node.assertLeader(term)
+  if (!isConfigBehind(config, configProgressOf(host.table.store))) return
+  for (const entry of configEntriesFor(host.table, config, tag)) {
+    await node.callLeader(shard, 'commit', null, entry)
+    node.assertLeader(term)
+  }
+  await node.gossipWith(shard)
+}
+
+/** Extends this replica's configuration lease if it has all changes of shard 0. */
+export async function renewConfigLease(node: ShardNode): Promise<void> {
+  const { host } = node
+  const askedAtMs = host.nowMs()
+  const newest = await node.callLeader(CONFIG_SHARD, 'newest config', null)
+  const isBehind = (): boolean => isConfigBehind(configProgressOf(host.table.store), newest)
+  // On a busy site, some change is always on its way.
+  if (isBehind()) await host.pause(FOLLOWER_WAIT_MS)
+  if (!isBehind()) host.servingState.setConfigLeaseUntil(askedAtMs + LEASE_MS)
+}
+
+/** Waits until all shards have the configuration of `store`. Resolves with the shards that did not get it. */
+export async function awaitConfig(
+  caller: ShardCaller,
+  store: Store,
+  { nowMs, pause }: Pick<ShardHost, 'nowMs' | 'pause'>,
+): Promise<number[]> {
+  const wanted = configProgressOf(store)
+  const startMs = nowMs()
+  const awaitShard = async ({ id, addresses }: ShardInfo): Promise<number[]> => {
+    let endMs = startMs + CONFIG_WAIT_MS
+    let hasConfig = id === CONFIG_SHARD
+    const { promise: followerTimeout, resolve } = Promise.withResolvers<void>()
+    const awaitReplica = async (address: string): Promise<void> => {
+      for (let tag: number | undefined; nowMs() < endMs; await pause(POLL_INTERVAL_MS)) {
+        const response = await caller.callReplica(id, address, 'config', null).catch(() => ({}))
+        if (!('result' in response) && hasConfig) return
+        if (!('result' in response)) continue
+        const config = response.result as ResultOf<'config'>
+        if (!isConfigBehind(config, wanted)) {
+          hasConfig = true
+          return resolve(pause(FOLLOWER_WAIT_MS))
+        }
+        if (config.tag !== tag) endMs = Math.min(nowMs() + CONFIG_WAIT_MS, startMs + MAX_WAIT_MS)
+        tag = config.tag
+      }
+    }
+    await Promise.race([Promise.all(addresses.map(awaitReplica)), followerTimeout])
+    endMs = 0
+    return hasConfig ? [] : [id]
+  }
+  return (await Promise.all(caller.routes.shards().map(awaitShard))).flat()
+}
