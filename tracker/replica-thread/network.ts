@@ -8,8 +8,9 @@ import {
   type IncarnationState,
 } from '../replica/directory/advertised-addresses.ts'
 import { type Directory, memberDisplayName, parseMemberAddress } from '../replica/directory/directory.ts'
-import { queryIdentity, type ReplicaQueryOptions } from '../replica/membership/bootstrap/probe.ts'
+import { queryIdentity } from '../replica/membership/bootstrap/probe.ts'
 import { MembersNotInDirectory } from '../replica/membership/unknown-members.ts'
+import type { DialOptions } from '../replica/transport/dial.ts'
 import type { Hello, IncarnationInfo, Rejection } from '../replica/transport/frames/frame-body.ts'
 import {
   APPENDS_CHANNEL,
@@ -248,7 +249,7 @@ export class Network {
     if (found.length > 0) this.updateTransportPeers()
   }
 
-  private queryOptions(): ReplicaQueryOptions {
+  private queryOptions(): DialOptions {
     return {
       networkKeys: this.networkKeys,
       now: this.host.clock.now,

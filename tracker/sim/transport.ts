@@ -111,7 +111,7 @@ export class SimulatedTransport implements ReplicaTransport {
 
   // The parts of the TCP transport that are not simulated.
   readonly rejectedConnections = []
-  tryTakeOver = () => false
+  acceptShardLink = () => () => {}
   sendWebSocketRelay = () => false
   relayReachableMemberIds = () => []
   setFault = () => false

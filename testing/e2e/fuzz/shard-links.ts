@@ -1,10 +1,19 @@
 // Fuzz target for the links between shards.
 
 import type { Socket } from 'node:net'
+import { FramedConnection } from '@skep/tracker/replica/transport/connection.ts'
+import {
+  type Frame,
+  HEADER_BYTES,
+  newFrame,
+  OPEN_CHANNEL_FRAME,
+  SHARD_REQUESTS_FRAME,
+  SHARD_RESPONSES_FRAME,
+  writeHeader,
+} from '@skep/tracker/replica/transport/frames/frame.ts'
 import { ForwarderFixture, TIMEOUT_MS } from '@skep/tracker/shard/forward/forwarder.case.ts'
 import { REQUEST_ATTEMPT, REQUEST_ID } from '@skep/tracker/shard/forward/records.ts'
-import { OPEN_CHANNEL } from '@skep/tracker/shard/transport/channels.ts'
-import { Link, type LinkHandlers, REQUESTS, RESPONSES } from '@skep/tracker/shard/transport/link.ts'
+import { ShardConnection, wordsOf } from '@skep/tracker/shard/transport/connection.ts'
 import { mutateBytes } from './targets/mutate.ts'
 import { defineTarget, type FuzzTarget } from './targets/parsers.ts'
 
@@ -15,12 +24,21 @@ import { defineTarget, type FuzzTarget } from './targets/parsers.ts'
 export function shardLinkTarget(): FuzzTarget {
   const fixture = new ForwarderFixture()
   const executor = fixture.createExecutor()
-  const onFrame: LinkHandlers['onFrame'] = (_, kind, words, at, end) => {
-    if (kind === REQUESTS) executor.execute(words, at, end, () => {}, fixture.nowMs)
-    if (kind === RESPONSES) fixture.forwarder.receiveResponses(words, at, end, fixture.nowMs)
+  const onFrame = (frame: Frame, connection: ShardConnection): undefined => {
+    const words = wordsOf(frame)
+    if (frame.kind === SHARD_REQUESTS_FRAME) executor.execute(words, 0, words.length, () => {}, fixture.nowMs)
+    if (frame.kind === SHARD_RESPONSES_FRAME)
+      fixture.forwarder.receiveResponses(words, 0, words.length, fixture.nowMs)
+    connection.receiveChannelFrame(frame)
   }
   const ignore = (): void => {}
-  const socket = { once: ignore, write: ignore, cork: ignore, uncork: ignore } as unknown as Socket
+  const socket = {
+    on: ignore,
+    once: ignore,
+    write: ignore,
+    setNoDelay: ignore,
+    destroy: ignore,
+  } as unknown as Socket
   return defineTarget('shard links', (random, keep) => {
     fixture.announce(1)
     const request = fixture.forward()[0]!.requests[0]!
@@ -39,26 +57,34 @@ export function shardLinkTarget(): FuzzTarget {
     ]
     const address = new Int32Array(new TextEncoder().encode('{"target":1,"service":"abc"}').buffer)
     const frames = [
-      [REQUESTS, ...request],
-      [RESPONSES, ...response],
-      [OPEN_CHANNEL, ...address],
+      [SHARD_REQUESTS_FRAME, ...request],
+      [SHARD_RESPONSES_FRAME, ...response],
+      [OPEN_CHANNEL_FRAME, 1, ...address],
     ]
-    const words = Int32Array.from(frames.flatMap(([kind, ...body]) => [body.length * 4, kind!, 1, ...body]))
+    const words = Int32Array.from(
+      frames.flatMap(([kind, ...body]) => [...headerOf(kind!, body.length * 4), ...body]),
+    )
     for (let n = random.below(4); n > 0; n--)
       words[random.below(words.length)] = random.pick([0, -1, 3, random.nextUint32()])
     const bytes = new Uint8Array(words.buffer)
     const input = Buffer.from(random.chance(0.3) ? mutateBytes(random, bytes, 1000) : bytes)
     keep(input)
-    const takeOverInput = (receive: (bytes: Buffer) => void): void => void receivers.push(receive)
-    const receivers: ((bytes: Buffer) => void)[] = []
-    new Link(
-      { socket, close: () => {}, takeOverInput },
-      { onFrame, onChannel: (_, channel) => channel.close() },
-    )
+    const framed = new FramedConnection(socket, () => 0, {
+      onFrame: (frame) => onFrame(frame, connection),
+      onClosed: ignore,
+    })
+    const connection: ShardConnection = new ShardConnection(framed, (_, channel) => channel.close())
     const split = random.below(input.length + 1)
-    for (const part of [input.subarray(0, split), input.subarray(split)]) receivers[0]!(part)
+    for (const part of [input.subarray(0, split), input.subarray(split)]) framed.receive(part)
     fixture.forward(TIMEOUT_MS + 1)
     const count = fixture.takeResponses().length
     if (count !== 1) throw new Error(`a forwarded request got ${count} responses`)
   })
+}
+
+function headerOf(kind: number, bodyBytes: number): Int32Array {
+  const header = new Int32Array(HEADER_BYTES / 4)
+  const fields = { ...newFrame(), kind }
+  writeHeader(new DataView(header.buffer), 0, fields, fields, bodyBytes)
+  return header
 }

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { decodeHello, encodeHello, type IncarnationInfo } from '../transport/frames/frame-body.ts'
+import { decodeHello, encodeJson, type IncarnationInfo } from '../transport/frames/frame-body.ts'
 import {
   type ConnectingMemberContext,
   IncarnationRegistry,
@@ -235,11 +235,11 @@ test('handshake messages with and without process start details are decoded', ()
     incarnation: 3,
     dial: 4,
   }
-  assert.deepEqual(decodeHello(encodeHello(old)), old)
+  assert.deepEqual(decodeHello(encodeJson(old)), old)
   const told = { ...old, incarnationInfo: incarnationInfoOf('ab', 3, 7) }
-  assert.deepEqual(decodeHello(encodeHello(told)), told)
+  assert.deepEqual(decodeHello(encodeJson(told)), told)
   const odd = { ...old, incarnationInfo: { nonce: 7 } as unknown as IncarnationInfo }
-  assert.deepEqual(decodeHello(encodeHello(odd)), old)
+  assert.deepEqual(decodeHello(encodeJson(odd)), old)
 })
 
 test('a data directory that is never rolled back is never rejected, across restarts and leader changes', () => {

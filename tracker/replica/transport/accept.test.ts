@@ -17,7 +17,7 @@ import {
   REJECTED_FRAME,
   WELCOME_FRAME,
 } from './frames/frame.ts'
-import { encodeHello, type Hello } from './frames/frame-body.ts'
+import { encodeJson, type Hello } from './frames/frame-body.ts'
 import { APPENDS_CHANNEL, CONTROL_CHANNEL } from './frames/types.ts'
 import { derivePsk, NetworkKeys, pskClientOptions } from './psk.ts'
 import {
@@ -216,7 +216,7 @@ test('a replica of release 0.5.0 is rejected, and the warning names its release'
   }))
 
 const encodeTestHello = (change: Partial<Hello> = {}): Uint8Array =>
-  encodeHello({
+  encodeJson({
     clusterId: CLUSTER_ID,
     from: 1,
     to: 2,

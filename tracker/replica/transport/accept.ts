@@ -1,37 +1,43 @@
-// The accepting side of the replica transport: admits incoming connections and dispatches their frames. Only
-// direct responses are sent on an accepted connection; all other messages use the connection that this
+// The accepting side of the transport: admits members, other shards and queries, and dispatches their frames.
+// Only direct responses are sent on an accepted connection; all other messages use the connection that this
 // replica dialed. Rejects other clusters, removed members and frames with a wrong sender or recipient. A
 // member's new connection closes its old one, whose frames would be stale.
 
 import type { Server, Socket } from 'node:net'
 import { ipNetworkKeyOf, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
-import { FramedConnection, newTrafficCounters, type TrafficCounters } from './connection.ts'
+import { FramedConnection, type TrafficCounters } from './connection.ts'
 import { HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import type { FrameWriter } from './frame-writer.ts'
 import {
   type Frame,
-  HEADER_BYTES,
   HELLO_FRAME,
-  MAX_FRAME_BYTES,
+  MAX_BODY_BYTES,
   OLD_RELEASE_ERROR,
   PING_FRAME,
   PONG_FRAME,
   QUERY_FRAME,
   QUERY_RESPONSE_FRAME,
   REJECTED_FRAME,
+  SHARD_HELLO_FRAME,
   STREAM_BEGIN_FRAME,
   STREAM_CHUNK_FRAME,
   STREAM_END_FRAME,
   WELCOME_FRAME,
 } from './frames/frame.ts'
-import { decodeHello, encodeRejection, type Hello, type Rejection } from './frames/frame-body.ts'
+import {
+  decodeHello,
+  encodeRejection,
+  type Hello,
+  isTransientRejection,
+  type Rejection,
+} from './frames/frame-body.ts'
 import { CHANNELS, type ProcessWithSameMemberId, type StreamBegin, type StreamSink } from './frames/types.ts'
 import { createListener } from './listener.ts'
 import type { NetworkKeys } from './psk.ts'
 import type { RejectionLog } from './rejections.ts'
 import { IncomingStreams } from './stream.ts'
 
-/** Maximum size of the queued responses on an accepted connection. */
+/** Maximum size of the queued responses on a connection from a member. */
 const MAX_QUEUED_RESPONSE_BYTES = 4 * 1024 * 1024
 /** Idle timeout of an accepted connection. The other side pings many times within it. */
 const IDLE_TIMEOUT_MS = 60_000
@@ -64,14 +70,17 @@ export type AcceptOptions = {
   readonly onIncomingRejected: (from: string, message: string) => void
   readonly onStreamBegin: (begin: StreamBegin) => StreamSink | Rejection
   readonly onQuery: (query: Uint8Array) => Promise<Uint8Array>
-  /** Returns true if the query begins another protocol, whose handler now reads and writes the connection. */
-  readonly tryTakeOver: (query: Uint8Array, connection: FramedConnection) => boolean
+  /** Returns the handler for the further frames of a connection from another shard, or the rejection. */
+  readonly acceptShardLink: (hello: Frame, connection: FramedConnection) => FrameHandler | Rejection
 }
+
+type FrameHandler = (frame: Frame) => void
 
 type AcceptedConnection = {
   readonly connection: FramedConnection
   acceptedHello: Hello | null
-  isTakenOver: boolean
+  /** Set if the connection comes from another shard. */
+  onShardFrame?: FrameHandler
   incomingStreams: IncomingStreams | null
   /**
    * Nonce of the process that last caused a ping on this connection by connecting with the same member ID. A
@@ -150,44 +159,38 @@ export class Acceptor {
     if (this.isClosing) return void socket.destroy()
     const from = socket.remoteAddress ?? 'unknown client'
     this.recordAuthenticatedAddress(socket.remoteAddress ?? '')
-    const connection = new FramedConnection(
-      socket,
-      MAX_QUEUED_RESPONSE_BYTES,
-      newTrafficCounters(),
-      this.options.now,
-      {
-        onFrame: (frame) => this.receive(accepted, frame, from),
-        onReadFinished: () => {
-          if (accepted.acceptedHello !== null) this.options.onReadFinished()
-        },
-        onClosed: (reason) => {
-          clearTimeout(timer)
-          this.acceptedConnections.delete(accepted)
-          accepted.incomingStreams?.onConnectionLost(reason)
-          if (reason.endsWith(OLD_RELEASE_ERROR)) this.recordRejection({ from, message: OLD_RELEASE_ERROR })
-        },
+    const connection = new FramedConnection(socket, this.options.now, {
+      onFrame: (frame) => this.receive(accepted, frame, from),
+      onReadFinished: () => {
+        if (accepted.acceptedHello !== null) this.options.onReadFinished()
       },
-    )
+      onClosed: (reason) => {
+        clearTimeout(timer)
+        this.acceptedConnections.delete(accepted)
+        accepted.incomingStreams?.onConnectionLost(reason)
+        if (reason.endsWith(OLD_RELEASE_ERROR)) this.recordRejection({ from, message: OLD_RELEASE_ERROR })
+      },
+    })
     const accepted: AcceptedConnection = {
       connection,
       acceptedHello: null,
-      isTakenOver: false,
       incomingStreams: null,
       duplicateNonceAtLastPing: '',
       duplicateNonceAtLastPong: '',
     }
     const timer = setTimeout(() => {
-      if (accepted.acceptedHello === null && !accepted.isTakenOver)
+      if (accepted.acceptedHello === null && !accepted.onShardFrame)
         connection.close('timed out waiting for the HELLO frame')
     }, HANDSHAKE_TIMEOUT_MS)
     this.acceptedConnections.add(accepted)
   }
 
   private receive(a: AcceptedConnection, frame: Frame, from: string): Promise<void> | undefined {
+    if (a.onShardFrame) return void a.onShardFrame(frame)
     if (a.acceptedHello === null) {
-      if (frame.kind !== QUERY_FRAME) return void this.handleHello(a, frame, from)
-      a.isTakenOver = this.options.tryTakeOver(frame.body, a.connection)
-      return a.isTakenOver ? undefined : this.handleQuery(a, frame)
+      if (frame.kind === QUERY_FRAME) return this.handleQuery(a, frame)
+      if (frame.kind === SHARD_HELLO_FRAME) return void this.handleShardHello(a, frame, from)
+      return void this.handleHello(a, frame, from)
     }
     const { localIdentity } = this.options.frameWriter
     if (frame.from !== a.acceptedHello.from || frame.to !== localIdentity.id) {
@@ -238,30 +241,37 @@ export class Acceptor {
       a.connection,
       QUERY_RESPONSE_FRAME,
       frame.from,
-      response.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES),
+      response.subarray(0, MAX_BODY_BYTES),
     )
     a.connection.flushAndClose('answered')
   }
 
+  private handleShardHello(a: AcceptedConnection, frame: Frame, from: string): void {
+    const result = this.options.acceptShardLink(frame, a.connection)
+    if ('code' in result) return void this.reject(a, result, from)
+    a.onShardFrame = result
+    this.options.frameWriter.writeWithoutRaftState(a.connection, WELCOME_FRAME, 0)
+  }
+
+  private reject(a: AcceptedConnection, rejection: Rejection, from: string, hello?: Hello): void {
+    const sender = hello ? `"${hello.name}" (member ${hello.from})` : 'unknown client'
+    if (!isTransientRejection(rejection))
+      this.recordRejection({ from, name: hello?.name, message: `${sender}: ${rejection.message}` })
+    this.options.frameWriter.writeWithoutRaftState(
+      a.connection,
+      REJECTED_FRAME,
+      hello?.from ?? 0,
+      encodeRejection(rejection),
+    )
+    a.connection.flushAndClose('refused')
+  }
+
   private handleHello(a: AcceptedConnection, frame: Frame, from: string): void {
     const acceptedHello = frame.kind === HELLO_FRAME ? decodeHello(frame.body) : null
-    const rejection: Rejection | null =
-      acceptedHello === null
-        ? { code: 'malformed', message: 'the first frame is not a valid HELLO' }
-        : this.checkHello(acceptedHello)
-    if (acceptedHello === null || rejection !== null) {
-      const message = `${describeHelloSender(acceptedHello)}: ${rejection!.message}`
-      if (!TRANSIENT_REJECTION_CODES.includes(rejection!.code))
-        this.recordRejection({ from, name: acceptedHello?.name, message })
-      this.options.frameWriter.writeWithoutRaftState(
-        a.connection,
-        REJECTED_FRAME,
-        frame.from,
-        encodeRejection(rejection!),
-      )
-      a.connection.flushAndClose('refused')
-      return
-    }
+    if (acceptedHello === null)
+      return void this.reject(a, { code: 'malformed', message: 'the first frame is not a valid HELLO' }, from)
+    const rejection = this.checkHello(acceptedHello)
+    if (rejection !== null) return void this.reject(a, rejection, from, acceptedHello)
     const key = `${acceptedHello.from} ${acceptedHello.channel}`
     const last = this.newestByMemberAndChannel.get(key)
     last?.accepted.connection.close('superseded by a newer connection')
@@ -275,7 +285,7 @@ export class Acceptor {
     this.options.rejectionLog.clearAuthFailuresOf(from, acceptedHello.name)
     a.acceptedHello = acceptedHello
     a.connection.counters = this.options.trafficCountersOf(acceptedHello.from) ?? a.connection.counters
-    a.connection.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
+    a.connection.raiseLimits(MAX_QUEUED_RESPONSE_BYTES)
     if (isNewIncarnation)
       this.options.onMemberStarted(
         acceptedHello.from,
@@ -343,12 +353,3 @@ const mayBeSameProcess = (a: Hello, b: Hello): boolean =>
   a.incarnationInfo === undefined ||
   b.incarnationInfo === undefined ||
   a.incarnationInfo.nonce === b.incarnationInfo.nonce
-
-/**
- * Codes of transient rejections, which are not recorded. 'possible duplicate' means that the dialer must wait
- * while this replica checks whether another process with the same member ID is still running.
- */
-const TRANSIENT_REJECTION_CODES: readonly string[] = ['superseded', 'possible duplicate', 'no cluster yet']
-
-const describeHelloSender = (hello: Hello | null): string =>
-  hello === null ? 'unknown client' : `"${hello.name}" (member ${hello.from})`

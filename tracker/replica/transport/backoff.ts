@@ -1,9 +1,8 @@
-// Exponential backoff with jitter for redialing a member. Dialing continues until the member is removed from
-// the peer list.
+// Exponential backoff with jitter for redialing a replica.
 
 const INITIAL_BACKOFF_MS = 50
 /**
- * Maximum delay between dials. It is half the usual election timeout, so that a restarted member is
+ * Default maximum delay between dials. It is half the usual election timeout, so that a restarted member is
  * reconnected before an election starts.
  */
 const MAX_BACKOFF_MS = 1000
@@ -14,9 +13,14 @@ const BACKOFF_AFTER_REJECTION_MS = 2000
  * Returns the delay before the next dial. `failures` is the number of consecutive failures, at least 1.
  * `random`, in [0, 1), shortens the delay by up to half.
  */
-export const redialBackoffMs = (failures: number, refused: boolean, random: number): number => {
+export const redialBackoffMs = (
+  failures: number,
+  refused: boolean,
+  random: number,
+  maxMs = MAX_BACKOFF_MS,
+): number => {
   const baseMs = refused
     ? BACKOFF_AFTER_REJECTION_MS
-    : Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures - 1, 20))
+    : Math.min(maxMs, INITIAL_BACKOFF_MS * 2 ** Math.min(failures - 1, 20))
   return baseMs * (1 - random / 2)
 }

@@ -2,11 +2,11 @@
 // dialing and the accepting side use it.
 
 import type { Socket } from 'node:net'
-import type { BaseHeaderFields, Frame, RaftHeaderFields } from './frames/frame.ts'
+import { type BaseHeaderFields, type Frame, MAX_BODY_BYTES, type RaftHeaderFields } from './frames/frame.ts'
 import { FrameDecoder } from './frames/frame-decoder.ts'
 import { type CoalescedWrite, Outbox } from './outbox.ts'
 
-/** Maximum body size before the other side has identified itself. */
+/** Maximum size of a body, and of the send queue, before the other side has identified itself. */
 export const MAX_HANDSHAKE_BODY_BYTES = 64 * 1024
 
 /** Traffic counters of one member, over all its connections. */
@@ -46,13 +46,13 @@ type DrainWaiter = {
 
 export class FramedConnection {
   readonly socket: Socket
-  counters: TrafficCounters
+  counters = newTrafficCounters()
   /** Time at which data was last received on this connection. */
   lastReceivedAtMs: number
   lastWriteFinishedAtMs: number
   /** Delay of all writes, set by fault injection. */
   injectedWriteDelayMs = 0
-  private readonly outbox: Outbox
+  private readonly outbox = new Outbox(MAX_HANDSHAKE_BODY_BYTES)
   private readonly decoder = new FrameDecoder(MAX_HANDSHAKE_BODY_BYTES)
   private readonly events: ConnectionEvents
   private readonly now: () => number
@@ -62,23 +62,17 @@ export class FramedConnection {
   private isFlushingBeforeClose = false
   private isSocketPaused = false
   private closeReason = ''
-  private onRawInput: ((bytes: Buffer) => void) | null = null
 
-  constructor(
-    socket: Socket,
-    limitBytes: number,
-    counters: TrafficCounters,
-    now: () => number,
-    events: ConnectionEvents,
-  ) {
+  constructor(socket: Socket, now: () => number, events: ConnectionEvents) {
     this.socket = socket
-    this.counters = counters
     this.now = now
     this.events = events
-    this.outbox = new Outbox(limitBytes)
     this.lastReceivedAtMs = this.lastWriteFinishedAtMs = now()
     socket.setNoDelay(true)
-    socket.on('data', (piece: Buffer) => this.receive(piece))
+    socket.on('data', (piece: Buffer) => {
+      this.receive(piece)
+      this.decoder.freeInputBufferIfUnused()
+    })
     socket.on('error', (error) => this.close(error.message.trim()))
     socket.on('end', () => this.close('the peer closed the connection'))
     socket.on('close', () => this.close('the connection was closed'))
@@ -93,14 +87,10 @@ export class FramedConnection {
     return this.isSocketPaused
   }
 
-  /** Raises the maximum body size once the other side has identified itself. */
-  setMaxBodyBytes(bodyBytes: number): void {
-    this.decoder.maxBodyBytes = bodyBytes
-  }
-
-  /** Passes all further input to `onInput` without decoding it, for a connection that changes protocol. */
-  takeOverInput(onInput: (bytes: Buffer) => void): void {
-    this.onRawInput = onInput
+  /** Allows frames of any size, and a send queue of `maxQueuedBytes`, once the other side is trusted. */
+  raiseLimits(maxQueuedBytes: number): void {
+    this.decoder.maxBodyBytes = MAX_BODY_BYTES
+    this.outbox.maxQueuedBytes = maxQueuedBytes
   }
 
   /** Queues a frame for the next `flush`. Returns false if the connection is closed or the queue is full. */
@@ -171,14 +161,13 @@ export class FramedConnection {
     })
   }
 
-  private receive(piece: Buffer): void {
+  /** Handles input. Only the owner of a socket that emits no `data` events calls this. */
+  receive(piece: Uint8Array): void {
     this.counters.receivedBytes += piece.length
     this.lastReceivedAtMs = this.now()
-    if (this.isFlushingBeforeClose) return
-    if (this.onRawInput !== null) return void this.onRawInput(piece)
+    if (!this.isOpen || this.isFlushingBeforeClose) return
     this.decoder.push(piece)
     this.dispatchFrames()
-    this.decoder.freeInputBufferIfUnused()
   }
 
   private dispatchFrames(): void {

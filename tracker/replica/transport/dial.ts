@@ -1,8 +1,10 @@
 // Opens outgoing connections, with TLS under a network key. DNS results are not cached, so each dial finds a
 // moved member.
 
-import type { LookupFunction, OnReadOpts, Socket } from 'node:net'
+import type { LookupFunction, Socket } from 'node:net'
 import { connect } from 'node:tls'
+import { FramedConnection } from './connection.ts'
+import type { Frame } from './frames/frame.ts'
 import type { Address } from './frames/types.ts'
 import {
   didHandshakeUsePsk,
@@ -12,10 +14,14 @@ import {
   pskClientOptions,
 } from './psk.ts'
 
-/** Time limit for a new connection to authenticate and identify itself. */
+/** Time limit for an accepted connection to authenticate and identify itself. */
 export const HANDSHAKE_TIMEOUT_MS = 5000
+const DEFAULT_DIAL_TIMEOUT_MS = 3000
 
-/** The reason why a dial failed. */
+/** All dialed connections of a thread read into this buffer, so that responses create no garbage. */
+const READ_BUFFER = new Uint8Array(64 * 1024)
+
+/** The reason why a dial failed, or why its connection closed. */
 export type DialFailure = {
   readonly message: string
   /** True if the peer is reachable but has another network key. */
@@ -23,46 +29,108 @@ export type DialFailure = {
 }
 
 export type DialOptions = {
-  readonly address: Address
-  readonly key: Psk
-  /** The connection is closed when `key` is removed from these. */
+  /** The connection is closed when its key is removed from these. */
   readonly networkKeys: NetworkKeys
+  readonly now: () => number
   readonly lookup?: LookupFunction | undefined
   /** Name of the dialing replica. */
   readonly name?: string
-  /** Receives the input in a reused buffer, instead of `data` events. */
-  readonly onread?: OnReadOpts
+  /** Time limit for each TLS handshake, and then again for the first frame from the peer. */
+  readonly timeoutMs?: number
+  /** Called if the peer accepts none of the network keys. `key` is the last one that was tried. */
+  readonly onWrongKey?: (address: Address, key: Psk) => void
 }
 
-/**
- * Makes one connection attempt. Calls either `opened`, once the connection is authenticated, or `failed`,
- * exactly once. The caller enforces a timeout by destroying the socket.
- */
-export const dial = (
-  { address, key, networkKeys, lookup, name, onread }: DialOptions,
-  opened: (socket: Socket) => void,
-  failed: (failure: DialFailure) => void,
-): Socket => {
-  let settled = false
-  const once = (act: () => void): void => {
-    if (settled) return
-    settled = true
-    act()
+export type DialEvents = {
+  /** Called once the connection is authenticated. The dialing side sends the first frame. */
+  readonly onOpen: (connection: FramedConnection) => void
+  /** Handles a frame, which is valid only during the call. */
+  readonly onFrame: (frame: Frame, connection: FramedConnection) => void
+  /** Called once if the dial fails or its connection closes, unless it was canceled. */
+  readonly onFailure: (failure: DialFailure) => void
+}
+
+/** One connection attempt and the resulting connection. It tries each network key in turn, for rotations. */
+export class Dial {
+  socket!: Socket
+  private readonly address: Address
+  private readonly options: DialOptions & DialEvents
+  private readonly timer: ReturnType<typeof setTimeout>
+  private connection: FramedConnection | undefined
+  private hasEnded = false
+
+  constructor(address: Address, options: DialOptions & DialEvents) {
+    const { timeoutMs = DEFAULT_DIAL_TIMEOUT_MS } = options
+    this.address = address
+    this.options = options
+    this.timer = setTimeout(() => this.fail(`no response within ${timeoutMs} ms`), timeoutMs)
+    this.connect(options.networkKeys.primary)
   }
-  const fail = (message: string, wrongKey = false): void => once(() => failed({ message, wrongKey }))
-  const socket = connect({ ...address, ...pskClientOptions(key, name), lookup, ...(onread && { onread }) })
-  socket.once('secureConnect', () => {
-    if (didHandshakeUsePsk(socket)) return once(() => opened(socket))
-    socket.destroy()
-    fail('the peer did not authenticate with the network key', true)
-  })
-  socket.on('error', (error) => {
-    if (isWrongNetworkKeyError(error)) fail('wrong network key', true)
-    else fail(describeDialError(errorCodeOf(error), address))
-  })
-  socket.on('close', () => fail('the connection closed during the handshake'))
-  networkKeys.closeOnRemoval(socket, key.identity)
-  return socket
+
+  /** Ends the attempt or closes the connection. No event follows. */
+  cancel(reason: string): void {
+    this.hasEnded = true
+    clearTimeout(this.timer)
+    this.connection?.close(reason)
+    this.socket.destroy()
+  }
+
+  private connect(key: Psk): void {
+    const { address, options } = this
+    const { networkKeys, lookup, name } = options
+    const callback = (length: number): boolean => {
+      this.connection?.receive(READ_BUFFER.subarray(0, length))
+      return true
+    }
+    const tls = {
+      ...address,
+      ...pskClientOptions(key, name),
+      lookup,
+      onread: { buffer: READ_BUFFER, callback },
+    }
+    const socket = (this.socket = connect(tls))
+    const failHandshake = (message: string, wrongKey = false): void => {
+      if (this.hasEnded || socket !== this.socket || this.connection) return
+      socket.destroy()
+      const nextKey = networkKeys.after(key)
+      if (wrongKey && nextKey) {
+        this.timer.refresh()
+        return void this.connect(nextKey)
+      }
+      if (wrongKey) options.onWrongKey?.(address, key)
+      this.fail(message, wrongKey)
+    }
+    socket.once('secureConnect', () => {
+      if (didHandshakeUsePsk(socket)) this.open()
+      else failHandshake('the peer did not authenticate with the network key', true)
+    })
+    socket.on('error', (error) => {
+      if (isWrongNetworkKeyError(error)) failHandshake('wrong network key', true)
+      else failHandshake(describeDialError(errorCodeOf(error), address))
+    })
+    socket.on('close', () => failHandshake('the connection closed during the handshake'))
+    networkKeys.closeOnRemoval(socket, key.identity)
+  }
+
+  private open(): void {
+    const { now, onOpen, onFrame } = this.options
+    if (this.hasEnded) return
+    this.timer.refresh()
+    this.connection = new FramedConnection(this.socket, now, {
+      onFrame: (frame) => {
+        clearTimeout(this.timer)
+        return void onFrame(frame, this.connection!)
+      },
+      onClosed: (reason) => this.fail(reason),
+    })
+    onOpen(this.connection)
+  }
+
+  private fail(message: string, wrongKey = false): void {
+    if (this.hasEnded) return
+    this.cancel(message)
+    this.options.onFailure({ message, wrongKey })
+  }
 }
 
 export const errorCodeOf = (error: Error): string => (error as NodeJS.ErrnoException).code ?? error.message

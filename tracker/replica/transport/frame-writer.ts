@@ -2,7 +2,7 @@
 // frames of one loop iteration together.
 
 import type { FramedConnection } from './connection.ts'
-import type { WireClock } from './frames/echo.ts'
+import { WireClock } from './frames/echo.ts'
 import { type BaseHeaderFields, clusterIdPrefixWords, newRaftHeaderFields } from './frames/frame.ts'
 import type { LocalIdentity, TransportCallbacks } from './frames/types.ts'
 
@@ -30,6 +30,7 @@ export class FrameWriter {
   private readonly pongRaftHeaderFields = newRaftHeaderFields()
   private readonly unflushedConnections = new Set<FrameSink>()
   private isFlushScheduled = false
+  private scheduleFlush: (flush: () => void) => void = queueMicrotask
   localIdentity: LocalIdentity
   /**
    * Number of dials so far, to all members. Receivers use it to recognize this process's newest connection.
@@ -47,6 +48,17 @@ export class FrameWriter {
     this.now = now
     this.transportCallbacks = receiver
     this.setLocalIdentity(self)
+  }
+
+  /**
+   * Returns a writer for connections outside this cluster. Its headers have no identity, time or Raft state.
+   * All frames of one event loop iteration share a write, because they come from many callbacks.
+   */
+  static forNonMember(): FrameWriter {
+    const identity = { clusterId: '', id: 0, name: '', maxClusterVersion: 0, incarnation: 0 }
+    const writer = new FrameWriter(identity, new WireClock(0, 0), () => 0, { fillRaftHeaderFields: () => {} })
+    writer.scheduleFlush = setImmediate
+    return writer
   }
 
   setLocalIdentity(self: LocalIdentity): void {
@@ -108,9 +120,9 @@ export class FrameWriter {
     if (!connection.queueFrame(reusedHeaderFields, stamp, body, prefix)) return false
     this.unflushedConnections.add(connection)
     if (!this.isFlushScheduled) {
-      // Flush the queued frames in a microtask, in case the caller does not call `flush`.
+      // Flush the queued frames soon, in case the caller does not call `flush`.
       this.isFlushScheduled = true
-      queueMicrotask(() => {
+      this.scheduleFlush(() => {
         this.isFlushScheduled = false
         this.flush()
       })

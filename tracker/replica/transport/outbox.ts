@@ -14,7 +14,7 @@ const EMPTY_BODY_PREFIX = new Uint8Array(0)
 export type CoalescedWrite = { readonly bytes: Uint8Array; readonly frameCount: number }
 
 export class Outbox {
-  readonly maxQueuedBytes: number
+  maxQueuedBytes: number
   /** Bytes written to the socket and not yet flushed. */
   private unflushedSocketBytes = 0
   private buffer: Uint8Array = new Uint8Array(INITIAL_BUFFER_BYTES)
@@ -40,7 +40,7 @@ export class Outbox {
    * reached.
    */
   queueFrame(
-    SAMPLE_HEADER_FIELDS: BaseHeaderFields,
+    head: BaseHeaderFields,
     stamp: RaftHeaderFields,
     body: Uint8Array,
     prefix: Uint8Array = EMPTY_BODY_PREFIX,
@@ -50,7 +50,7 @@ export class Outbox {
     // An empty outbox accepts any frame, so that one larger than the limit can still be sent.
     if (this.queuedBytes > 0 && this.queuedBytes + whole > this.maxQueuedBytes) return false
     if (this.bufferedBytes + whole > this.buffer.length) this.growBuffer(this.bufferedBytes + whole)
-    writeHeader(this.view, this.bufferedBytes, SAMPLE_HEADER_FIELDS, stamp, bytes)
+    writeHeader(this.view, this.bufferedBytes, head, stamp, bytes)
     this.buffer.set(prefix, this.bufferedBytes + HEADER_BYTES)
     this.buffer.set(body, this.bufferedBytes + HEADER_BYTES + prefix.length)
     this.bufferedBytes += whole

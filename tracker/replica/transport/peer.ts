@@ -3,20 +3,23 @@
 // caller is told.
 
 import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
-import { newTrafficCounters } from './connection.ts'
+import { type FramedConnection, newTrafficCounters } from './connection.ts'
 import { formatAddress } from './dial.ts'
+import type { FrameWriter } from './frame-writer.ts'
 import { raftMessageType, type WireClock } from './frames/echo.ts'
 import {
   BATCH_FRAME,
   BATCH_VERDICT_FRAME,
   type Frame,
+  HELLO_FRAME,
   KEEPALIVE_FRAME,
+  PING_FRAME,
   PONG_FRAME,
   RAFT_MESSAGE_FRAME,
   STREAM_ACK_FRAME,
   WEBSOCKET_RELAY_FRAME,
 } from './frames/frame.ts'
-import { encodeBatchIdAndVerdict } from './frames/frame-body.ts'
+import { encodeBatchIdAndVerdict, encodeJson, type Hello } from './frames/frame-body.ts'
 import {
   type Address,
   APPENDS_CHANNEL,
@@ -46,11 +49,14 @@ const MAX_QUEUED_BYTES_BY_CHANNEL: Record<Channel, number> = {
 export const BATCH_SEND_QUEUE_LIMIT_BYTES = 8 * 1024 * 1024
 /** Relayed WebSocket messages are dropped while this much is queued, because they are useless when late. */
 const WS_RELAY_SEND_QUEUE_LIMIT_BYTES = 256 * 1024
+/** Multiplier of the bulk channel's liveness timeout, because its responses queue behind chunks. */
+const BULK_LIVENESS_TIMEOUT_FACTOR = 10
 
 export type PeerOptions = Omit<
   LinkOptions,
-  'peer' | 'channel' | 'counters' | 'maxQueuedBytes' | 'onUp' | 'onDown' | 'onReplyFrame'
+  'address' | 'maxQueuedBytes' | 'sendHello' | 'sendPing' | 'onUp' | 'onReplyFrame'
 > & {
+  readonly frameWriter: FrameWriter
   readonly wireClock: WireClock
   readonly onChannelUp: (channel: Channel) => void
   readonly onChannelDown: (channel: Channel, reason: string) => void
@@ -171,8 +177,8 @@ export class PeerConnections {
     return this.links[BULK_CHANNEL]!.state === 'up' && this.links[CONTROL_CHANNEL]!.state === 'up'
   }
 
-  checkLiveness(nowMs: number): void {
-    for (const link of this.links) link.checkLiveness(nowMs)
+  checkLiveness(nowMs: number, wasPaused: boolean): void {
+    for (const link of this.links) link.checkLiveness(nowMs, wasPaused)
   }
 
   setFault(fault: InjectedNetworkFault | null): void {
@@ -192,14 +198,14 @@ export class PeerConnections {
   status(): PeerStatus {
     const { peer, counters } = this
     const state = this.state()
-    const downLink = this.links.find((l) => l.state !== 'up')
+    const downChannel = this.links.findIndex((l) => l.state !== 'up')
     const heard = Number.isFinite(this.lastContactAtMs) ? this.options.now() - this.lastContactAtMs : null
     return {
       id: peer.id,
       name: peer.name,
       address: formatAddress(peer.address),
       state,
-      detail: describeConnectionState(state, downLink),
+      detail: describeConnectionState(state, downChannel, this.links[downChannel]?.lastError),
       lastError: this.links.find((l) => l.lastError !== '')?.lastError ?? '',
       rttMs: this.rttMs,
       maxClusterVersion: this.maxClusterVersion,
@@ -233,25 +239,49 @@ export class PeerConnections {
   }
 
   private createLink(channel: Channel): Link {
-    const { onChannelUp, onChannelDown } = this.options
+    const { peer, options } = this
+    const { frameWriter, deadAfterSilenceMs } = options
+    const isBulk = channel === BULK_CHANNEL
     return new Link({
-      ...this.options,
-      peer: this.peer,
-      channel,
-      counters: this.counters,
+      ...options,
+      ...peer,
+      name: frameWriter.localIdentity.name,
       maxQueuedBytes: MAX_QUEUED_BYTES_BY_CHANNEL[channel],
-      onUp: () => onChannelUp(channel),
-      onDown: (reason) => {
-        if (channel === BULK_CHANNEL) this.outgoingStreams.onConnectionLost(reason)
-        if (channel === CONTROL_CHANNEL) this.rttMs = null
-        onChannelDown(channel, reason)
+      deadAfterSilenceMs: deadAfterSilenceMs * (isBulk ? BULK_LIVENESS_TIMEOUT_FACTOR : 1),
+      countsWritesAsActivity: isBulk,
+      sendHello: (connection) => {
+        const { id: from, ...identity } = frameWriter.localIdentity
+        const hello: Hello = {
+          address: '',
+          ...identity,
+          from,
+          to: peer.id,
+          channel,
+          dial: ++frameWriter.dialCount,
+        }
+        connection.counters = this.counters
+        frameWriter.writeWithoutRaftState(connection, HELLO_FRAME, peer.id, encodeJson(hello))
       },
-
-      onReplyFrame: (frame) => this.handleReplyFrame(channel, frame),
+      sendPing: (connection) => frameWriter.writeWithoutRaftState(connection, PING_FRAME, peer.id),
+      onUp: () => options.onChannelUp(channel),
+      onDown: (reason) => {
+        if (isBulk) this.outgoingStreams.onConnectionLost(reason)
+        if (channel === CONTROL_CHANNEL) this.rttMs = null
+        options.onChannelDown(channel, reason)
+      },
+      onReplyFrame: (frame, connection) => this.handleReplyFrame(channel, frame, connection),
     })
   }
 
-  private handleReplyFrame(channel: Channel, frame: Frame): void {
+  private handleReplyFrame(channel: Channel, frame: Frame, connection: FramedConnection): void {
+    // The peer pings when another process connects with this member ID, to check whether this one is alive.
+    if (frame.kind === PING_FRAME)
+      return void this.options.frameWriter.writeWithEchoedTimestamp(
+        connection,
+        PONG_FRAME,
+        this.peer.id,
+        frame.senderTimestampUs,
+      )
     const now = this.options.now()
     this.lastContactAtMs = now
     this.maxClusterVersion = frame.maxClusterVersion
@@ -265,12 +295,11 @@ export class PeerConnections {
   }
 }
 
-const describeConnectionState = (state: PeerState, link: Link | undefined): string => {
+const describeConnectionState = (state: PeerState, channel: number, lastError?: string): string => {
   if (state === 'connected') return 'connected'
   if (state === 'cut') return 'blocked by an injected fault, which expires automatically'
-  const reason = link?.lastError === '' || link === undefined ? '' : `: ${link.lastError}`
-  if (state !== 'refused')
-    return link === undefined ? state : `dialing ${CHANNEL_NAMES[link.options.channel]}${reason}`
+  const reason = lastError ? `: ${lastError}` : ''
+  if (state !== 'refused') return `dialing ${CHANNEL_NAMES[channel]}${reason}`
   return reason === ': wrong network key'
     ? 'refused: wrong network key; give both replicas the same --network-key-file'
     : `refused${reason}`

@@ -6,8 +6,7 @@ import type { FramedConnection } from './connection.ts'
 import type { FrameSink, FrameWriter } from './frame-writer.ts'
 import {
   type Frame,
-  HEADER_BYTES,
-  MAX_FRAME_BYTES,
+  MAX_BODY_BYTES,
   STREAM_ACK_FRAME,
   STREAM_BEGIN_FRAME,
   STREAM_CHUNK_FRAME,
@@ -33,7 +32,7 @@ import { StreamFailed } from './frames/types.ts'
 export type StreamConnection = FrameSink & Pick<FramedConnection, 'waitUntilQueueBelow'>
 
 /** Maximum size of a chunk. */
-const MAX_CHUNK_BYTES = MAX_FRAME_BYTES - HEADER_BYTES - 8
+const MAX_CHUNK_BYTES = MAX_BODY_BYTES - 8
 /** A stream's sender waits while at least this many bytes are queued on the connection. */
 const SEND_QUEUE_HIGH_WATER_BYTES = 1024 * 1024
 /** Maximum number of concurrent streams from one member. */

@@ -22,6 +22,7 @@ import {
   type TransportCallbacks,
 } from './frames/types.ts'
 import { identityResponse, isIdentityQuery } from './identity.ts'
+import { startLivenessChecks } from './link.ts'
 import { PeerConnections } from './peer.ts'
 import type { NetworkKeys, Psk } from './psk.ts'
 import { RejectionLog } from './rejections.ts'
@@ -55,11 +56,13 @@ export class TcpTransport implements ClusterTransport {
   private readonly rejectionLog = new RejectionLog()
   private clusterIdPrefix: { high: number; low: number }
   private pingTimer: ReturnType<typeof setInterval> | undefined
-  private lastLivenessCheckAtMs: number
   private closed = false
 
-  /** Takes over the connections from other shards. */
-  tryTakeOver: AcceptOptions['tryTakeOver'] = () => false
+  /** Admits the connections from other shards. The shard layer sets it once this replica has a table. */
+  acceptShardLink: AcceptOptions['acceptShardLink'] = () => ({
+    code: 'no cluster yet',
+    message: 'it is starting',
+  })
 
   constructor(options: TcpOptions) {
     const { localIdentity, networkKeys, callbacks, now, random } = options
@@ -67,7 +70,6 @@ export class TcpTransport implements ClusterTransport {
     this.wireClock = new WireClock(now(), random())
     this.frameWriter = new FrameWriter(localIdentity, this.wireClock, now, callbacks)
     this.clusterIdPrefix = clusterIdPrefixWords(localIdentity.clusterId)
-    this.lastLivenessCheckAtMs = now()
     this.acceptor = new Acceptor({
       networkKeys,
       rejectionLog: this.rejectionLog,
@@ -89,7 +91,7 @@ export class TcpTransport implements ClusterTransport {
       onReadFinished: () => callbacks.onReadFinished(),
       onIncomingRejected: (from, message) => callbacks.onIncomingRejected(from, message),
       onStreamBegin: (begin) => callbacks.onStreamBegin(begin),
-      tryTakeOver: (query, connection) => this.tryTakeOver(query, connection),
+      acceptShardLink: (hello, connection) => this.acceptShardLink(hello, connection),
       onQuery: async (query) =>
         isIdentityQuery(query) ? identityResponse(this.frameWriter.localIdentity) : callbacks.onQuery(query),
     })
@@ -97,10 +99,13 @@ export class TcpTransport implements ClusterTransport {
 
   /** Starts listening and resolves with the bound address. Rejects if the port cannot be bound. */
   async listen(): Promise<Address> {
-    const { listen } = this.options
+    const { listen, keepaliveMs, now } = this.options
     const { server } = this.acceptor
     await once(server.listen(listen), 'listening')
-    this.pingTimer = setInterval(() => this.checkLiveness(), this.options.keepaliveMs)
+    this.pingTimer = startLivenessChecks(keepaliveMs, now, (nowMs, wasPaused) => {
+      for (const connection of this.connections.values()) connection.checkLiveness(nowMs, wasPaused)
+      if (!wasPaused) this.acceptor.closeIdle(nowMs)
+    })
     return { host: listen.host, port: (server.address() as AddressInfo).port }
   }
 
@@ -245,18 +250,6 @@ export class TcpTransport implements ClusterTransport {
         ? Number.NEGATIVE_INFINITY
         : this.wireClock.toLocalTimeMs(frame.echoedTimestampUs, nowMs)
     callbacks.onFrame(frame)
-  }
-
-  private checkLiveness(): void {
-    const nowMs = this.options.now()
-    const wasPaused = nowMs - this.lastLivenessCheckAtMs > 2 * this.options.keepaliveMs
-    this.lastLivenessCheckAtMs = nowMs
-    // After a pause, this process has not yet read the frames that would keep its connections alive, so skip
-    // one check.
-    if (wasPaused) return
-    for (const connection of this.connections.values()) connection.checkLiveness(nowMs)
-    this.acceptor.closeIdle(nowMs)
-    this.frameWriter.flush()
   }
 
   private createPeerConnections(peer: Peer): PeerConnections {

@@ -1,6 +1,7 @@
 // Connects the links, the forwarder and the executor on the replica thread, and schedules them.
 
 import type { MessagePort } from 'node:worker_threads'
+import { SHARD_REQUESTS_FRAME } from '../../replica/transport/frames/frame.ts'
 import type { NetworkKeys } from '../../replica/transport/psk.ts'
 import type { TcpTransport } from '../../replica/transport/tcp.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -10,7 +11,6 @@ import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { allocateChangeRingBuffer, allocateWordRingBuffer } from '../../threads/ring.ts'
 import { monotonicMs, type SharedReplicaState } from '../../threads/state.ts'
 import { Multiplexer, ShardChannels } from '../transport/channels.ts'
-import { type Link, REQUESTS, RESPONSES } from '../transport/link.ts'
 import { ShardLinks } from '../transport/links.ts'
 import { Executor, type ResponseSink } from './executor.ts'
 import { Forwarder, type Recipient } from './forwarder.ts'
@@ -43,7 +43,7 @@ export type ShardNetworkOptions = ShardFrontEnds & {
   readonly appliedIndex: () => number
   /** The rings through which the executor's changes enter the log. */
   readonly rings: FrontEndRingBuffers
-  readonly transport: Pick<TcpTransport, 'tryTakeOver'>
+  readonly transport: Pick<TcpTransport, 'acceptShardLink' | 'recordWrongKey'>
   readonly networkKeys: NetworkKeys
   readonly requestTimeoutMs: number
 }
@@ -64,7 +64,6 @@ export class ShardNetwork {
   private readonly links: ShardLinks
   private readonly forwarder: Forwarder
   private readonly commonWords: Int32Array<SharedArrayBuffer>
-  private readonly sinksByLink = new WeakMap<Link, ResponseSink>()
   private readonly startedMs = monotonicMs()
   private executor: Executor | null = null
   private nextDeadlineCheckMs = 0
@@ -81,15 +80,16 @@ export class ShardNetwork {
       routes,
       isServing: () => options.servingState.canServeReads(monotonicMs()),
       onChannel: (address, channel) => this.channels.accept(address, channel),
-      onRequests: (link, words, at, end) => this.execute(words, at, end, this.sinkOf(link)),
-      onResponses: (words, at, end) => this.receiveResponses(words, at, end),
+      onWrongKey: (address, key) => options.transport.recordWrongKey(address, key),
+      onRequests: (words, sink) => this.execute(words, words.length, sink),
+      onResponses: this.receiveResponses,
       onLinkLost: (linkNumber) => {
         this.forwarder.checkRequestsInFlight(monotonicMs(), linkNumber)
         this.wakeForwarder()
       },
       onLinksChecked: (nowMs) => this.publishWhetherLowestLiveShard(nowMs),
     })
-    options.transport.tryTakeOver = this.links.tryAccept
+    options.transport.acceptShardLink = this.links.accept
     const toMainThread = Multiplexer.overPort(options.channelPort, this.links.route)
     this.channels = new ShardChannels(this.links.route, toMainThread.route)
     this.forwarder = new Forwarder({
@@ -127,8 +127,8 @@ export class ShardNetwork {
       Atomics.notify(this.commonWords, FORWARDER_SLEEPING_WORD)
   }
 
-  private receiveResponses(words: Int32Array, at: number, end: number): void {
-    if (this.forwarder.receiveResponses(words, at, end, monotonicMs())) this.wakeForwarder()
+  private readonly receiveResponses = (words: Int32Array, count = words.length): void => {
+    if (this.forwarder.receiveResponses(words, 0, count, monotonicMs())) this.wakeForwarder()
   }
 
   /**
@@ -142,33 +142,22 @@ export class ShardNetwork {
     return this.links
       .servingReplicasOf(shard, nowMs)
       .slice(0, isHot ? undefined : 1)
-      .map(({ link, linkNumber, clockOffsetMs }) => ({
+      .map(({ connection, linkNumber, clockOffsetMs }) => ({
         linkNumber,
         clockOffsetMs,
-        send: (words, count) => link!.sendWords(REQUESTS, words, count),
+        send: (words, count) => connection!.sendWords(SHARD_REQUESTS_FRAME, words, count),
       }))
   }
 
   private readonly localRecipient: Recipient = {
     linkNumber: LOCAL_LINK_NUMBER,
     clockOffsetMs: 0,
-    send: (words, count) => this.execute(words, 0, count, this.localSink),
+    send: (words, count) => this.execute(words, count, this.receiveResponses),
   }
 
-  private readonly localSink: ResponseSink = (words, count) => this.receiveResponses(words, 0, count)
-
-  private sinkOf(link: Link): ResponseSink {
-    let sink = this.sinksByLink.get(link)
-    if (sink === undefined) {
-      sink = (words, count) => link.sendWords(RESPONSES, words, count)
-      this.sinksByLink.set(link, sink)
-    }
-    return sink
-  }
-
-  private execute(words: Int32Array, at: number, end: number, sink: ResponseSink): void {
+  private execute(words: Int32Array, count: number, sink: ResponseSink): void {
     this.executor ??= new Executor({ ...this.options, seed: (Math.random() * 2 ** 31) | 1 })
-    this.executor.execute(words, at, end, sink, monotonicMs())
+    this.executor.execute(words, 0, count, sink, monotonicMs())
     this.executor.pendingChanges.watchCommitResults(this.respondAfterCommits)
   }
 

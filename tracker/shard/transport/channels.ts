@@ -1,9 +1,15 @@
 // Channels and calls between shards. A channel is an ordered, two-way stream of messages to a named service
 // on another replica, and a call is a channel with one request and one response. Every thread has the same
 // interface: a `Multiplexer` carries channels over a message port to the replica thread, and from there over
-// a link (link.ts). A message is lost only if its channel closes.
+// a link (links.ts). A message is lost only if its channel closes.
 
 import type { MessagePort } from 'node:worker_threads'
+import {
+  CHANNEL_MESSAGE_FRAME,
+  CLOSE_CHANNEL_FRAME,
+  MAX_BODY_BYTES,
+  OPEN_CHANNEL_FRAME,
+} from '../../replica/transport/frames/frame.ts'
 
 /** A shard number selects any replica of that shard that serves requests. `host:port` selects one replica. */
 export type ChannelTarget = number | string
@@ -20,7 +26,8 @@ export type ChannelHandlers = {
   readonly onClose: (reason: string) => void
 }
 
-export const MAX_MESSAGE_BYTES = 32 * 1024 * 1024
+export const CHANNEL_ID_BYTES = 4
+export const MAX_MESSAGE_BYTES = MAX_BODY_BYTES - CHANNEL_ID_BYTES
 const DEFAULT_CALL_TIMEOUT_MS = 5000
 /** Maximum number of messages that wait for a channel to be connected. */
 const MAX_WAITING_MESSAGES = 256
@@ -79,11 +86,7 @@ export class Channel {
 /** Takes one end of a new channel and passes it on toward its address. */
 export type ChannelRouter = (address: ChannelAddress, channel: Channel) => void
 
-/** The kinds of a multiplexer's frames. Their bodies are a JSON address, a message and a reason. */
-export const OPEN_CHANNEL = 1
-const CHANNEL_MESSAGE = 2
-export const CLOSE_CHANNEL = 3
-
+/** The body is a JSON address to open a channel, a message, or the reason to close the channel. */
 type SendFrame = (kind: number, channelId: number, body: Uint8Array) => void
 
 /** Carries many channels over one connection. A channel's ID is positive on the side that opened it. */
@@ -118,19 +121,19 @@ export class Multiplexer {
   readonly route: ChannelRouter = (address, channel) => {
     do this.lastChannelId = (this.lastChannelId % 0x7fffffff) + 1
     while (this.channelsById.has(this.lastChannelId))
-    this.sendFrame(OPEN_CHANNEL, this.lastChannelId, encodeJson(address))
+    this.sendFrame(OPEN_CHANNEL_FRAME, this.lastChannelId, encodeJson(address))
     this.attach(this.lastChannelId, channel)
   }
 
   /** Handles a frame from the other side. Throws if an address is malformed. */
   receiveFrame(kind: number, sendersChannelId: number, body: Uint8Array): void {
     const id = -sendersChannelId
-    if (kind === OPEN_CHANNEL) {
+    if (kind === OPEN_CHANNEL_FRAME) {
       const { target, service, clockOffsetMs = 0 } = decodeJson<ChannelAddress>(body)
       const [near, far] = Channel.createPair()
       this.attach(id, near)
       this.accept({ target, service: String(service), clockOffsetMs }, far)
-    } else if (kind === CHANNEL_MESSAGE) this.channelsById.get(id)?.send(body)
+    } else if (kind === CHANNEL_MESSAGE_FRAME) this.channelsById.get(id)?.send(body)
     else {
       const channel = this.channelsById.get(id)
       this.channelsById.delete(id)
@@ -147,10 +150,10 @@ export class Multiplexer {
   private attach(id: number, channel: Channel): void {
     this.channelsById.set(id, channel)
     channel.receive({
-      onMessage: (message) => this.sendFrame(CHANNEL_MESSAGE, id, message),
+      onMessage: (message) => this.sendFrame(CHANNEL_MESSAGE_FRAME, id, message),
       onClose: (reason) => {
         this.channelsById.delete(id)
-        this.sendFrame(CLOSE_CHANNEL, id, new TextEncoder().encode(reason))
+        this.sendFrame(CLOSE_CHANNEL_FRAME, id, new TextEncoder().encode(reason))
       },
     })
   }

@@ -48,7 +48,7 @@ async function startReplica(
     ...{ onRequests: () => {}, onResponses: () => {}, onLinkLost: () => {}, onLinksChecked: () => {} },
   })
   const channels: ShardChannels = new ShardChannels(links.route)
-  transport.tryTakeOver = links.tryAccept
+  transport.acceptShardLink = links.accept
   const address = `127.0.0.1:${(await transport.listen()).port}`
   const stop = (): Promise<void> => {
     links.close()

@@ -2,18 +2,23 @@
 // from pings which replicas serve requests, accepts links, and routes channels over them. Replica thread
 // only.
 
-import type { Socket } from 'node:net'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
-import { sendQueryFrame } from '../../replica/membership/bootstrap/probe.ts'
-import { FramedConnection, newTrafficCounters } from '../../replica/transport/connection.ts'
-import { dial } from '../../replica/transport/dial.ts'
-import type { NetworkKeys, Psk } from '../../replica/transport/psk.ts'
+import type { AcceptOptions } from '../../replica/transport/accept.ts'
+import type { FramedConnection } from '../../replica/transport/connection.ts'
+import type { DialOptions } from '../../replica/transport/dial.ts'
+import {
+  type Frame,
+  PING_FRAME,
+  PONG_FRAME,
+  SHARD_HELLO_FRAME,
+  SHARD_REQUESTS_FRAME,
+  SHARD_RESPONSES_FRAME,
+} from '../../replica/transport/frames/frame.ts'
+import { Link, startLivenessChecks } from '../../replica/transport/link.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { Channel, ChannelAddress, ChannelRouter } from './channels.ts'
-import { Link, type LinkHandlers, PING, PONG, REQUESTS, RESPONSES } from './link.ts'
+import { MAX_QUEUED_BYTES, ShardConnection, shardFrameWriter, wordsOf } from './connection.ts'
 
-/** The query that opens a link is this text followed by the deployment ID. */
-const LINK_QUERY_PREFIX = 'skep shard link 1 '
 const PING_INTERVAL_MS = 400
 /** A replica gets no new requests after this long without a frame from it. */
 const SUSPECT_AFTER_MS = 1500
@@ -21,13 +26,12 @@ const SUSPECT_AFTER_MS = 1500
 const DEAD_AFTER_MS = 6000
 /** Maximum time that a new channel waits for a link. */
 const CHANNEL_CONNECT_TIMEOUT_MS = 3000
-const READ_BUFFER_BYTES = 64 * 1024
 const MAX_WAITING_CHANNELS = 16_384
 /** A link to an address outside the routing table is closed after this long without channels. */
 const UNUSED_LINK_TIMEOUT_MS = 30_000
+const OTHER_DEPLOYMENT = 'the replica belongs to another deployment; check --shard-join'
 
-export type LinksOptions = {
-  readonly networkKeys: NetworkKeys
+export type LinksOptions = Pick<DialOptions, 'networkKeys' | 'onWrongKey'> & {
   readonly routes: {
     readonly isSharded: boolean
     readonly localShard: number
@@ -38,8 +42,8 @@ export type LinksOptions = {
   /** True if this replica holds a lease. */
   readonly isServing: () => boolean
   readonly onChannel: ChannelRouter
-  readonly onRequests: (link: Link, words: Int32Array, at: number, end: number) => void
-  readonly onResponses: (words: Int32Array, at: number, end: number) => void
+  readonly onRequests: (words: Int32Array, respond: (words: Int32Array, count: number) => void) => void
+  readonly onResponses: (words: Int32Array) => void
   /** Called when the link with this `RemoteReplica.linkNumber` has closed. */
   readonly onLinkLost: (linkNumber: number) => void
   /** Called after each round of pings. */
@@ -48,19 +52,19 @@ export type LinksOptions = {
 
 /** What this replica knows about one address that it dials. */
 export class RemoteReplica {
-  /** Null until the replica has responded to the query that opens a link. */
+  /** Null if the address is invalid. */
   link: Link | null = null
-  /** A positive number that is unique to the current connection attempt. */
+  /** Null until the replica has responded to the first ping. */
+  connection: ShardConnection | null = null
+  /** A positive number that is unique to the current connection. */
   linkNumber = 0
   /** The shard that the replica says it belongs to. */
   shard = -1
   isServing = false
   /** A lower bound on the replica's monotonic clock minus this replica's, in milliseconds modulo 2^32. */
   clockOffsetMs = 0
-  socket: Socket | null = null
   lastHeardMs = 0
-  lastUsedMs = 0
-  lastError = 'not connected yet'
+  lastUsedMs = monotonicMs()
 }
 
 type WaitingChannel = {
@@ -75,11 +79,10 @@ export class ShardLinks {
   private replicasByShard = new Map<number, readonly RemoteReplica[]>()
   private routesVersion = Number.NaN
   private waitingChannels: WaitingChannel[] = []
-  private readonly timer = setInterval(() => this.maintainLinks(), PING_INTERVAL_MS).unref()
-  private lastMaintenanceMs = monotonicMs()
+  private readonly timer = startLivenessChecks(PING_INTERVAL_MS, monotonicMs, (nowMs, wasPaused) =>
+    this.maintainLinks(nowMs, wasPaused),
+  ).unref()
   private lastLinkNumber = 0
-  /** All dialed links read into this buffer, so that forwarded responses create no garbage. */
-  private readBuffer: Uint8Array | null = null
   /**
    * Each process keeps to one replica per shard, so that its clients read their own writes. Processes choose
    * independently, which spreads the load.
@@ -105,7 +108,7 @@ export class ShardLinks {
     return replicas
       .map((_, i) => replicas[(this.replicaChoice + i) % replicas.length]!)
       .filter((replica) => {
-        const isAlive = replica.link !== null && nowMs - replica.lastHeardMs < SUSPECT_AFTER_MS
+        const isAlive = replica.connection !== null && nowMs - replica.lastHeardMs < SUSPECT_AFTER_MS
         return isAlive && replica.isServing && replica.shard === shard
       })
   }
@@ -130,53 +133,47 @@ export class ShardLinks {
     const replica =
       typeof target === 'number' ? this.servingReplicasOf(target, nowMs)[0] : this.replicaAt(target)
     if (replica !== undefined) replica.lastUsedMs = nowMs
-    replica?.link?.multiplexer.route({ ...address, clockOffsetMs: replica.clockOffsetMs }, channel)
-    return replica?.link != null
+    replica?.connection?.multiplexer.route({ ...address, clockOffsetMs: replica.clockOffsetMs }, channel)
+    return replica?.connection != null
   }
 
   private routeWaitingChannels(nowMs: number): void {
     for (const waiting of this.waitingChannels.splice(0)) {
       const { address, channel, sinceMs } = waiting
       if (channel.isClosed || this.tryRoute(address, channel, nowMs)) continue
-      const replica = typeof address.target === 'string' ? this.replicaAt(address.target) : null
-      if (replica?.socket === null) channel.close(replica.lastError)
-      else if (nowMs - sinceMs < CHANNEL_CONNECT_TIMEOUT_MS) this.waitingChannels.push(waiting)
-      else channel.close(replica?.lastError ?? 'none of its replicas is reachable and has a leader')
+      const link = typeof address.target === 'string' ? this.replicaAt(address.target).link : null
+      if (nowMs - sinceMs < CHANNEL_CONNECT_TIMEOUT_MS && !link?.isWaitingToRedial)
+        this.waitingChannels.push(waiting)
+      else channel.close(link?.lastError || 'none of its replicas is reachable and has a leader')
     }
   }
 
-  /**
-   * Takes over an accepted connection if `query` opens a link of this deployment. Returns false otherwise.
-   */
-  readonly tryAccept = (query: Uint8Array, connection: FramedConnection): boolean => {
-    const text = new TextDecoder().decode(query)
-    if (!text.startsWith(LINK_QUERY_PREFIX)) return false
-    const { routes, isServing, onRequests } = this.options
+  readonly accept: AcceptOptions['acceptShardLink'] = (hello, framed) => {
+    const { routes, onRequests, onChannel } = this.options
     // A replica of a new shard learns the deployment ID only after it has registered. Until both sides know
     // the ID, the link carries only the calls that name this replica by its address.
-    let callersId = text.slice(LINK_QUERY_PREFIX.length)
+    let callersId = new TextDecoder().decode(hello.body)
     const isForeign = (): boolean => ![callersId, ''].includes(routes.deploymentId) && callersId !== ''
     const isSameDeployment = (): boolean => callersId !== '' && callersId === routes.deploymentId
-    if (isForeign()) return false
-    const sendPong = (link: Link): void =>
-      link.sendWords(
-        PONG,
-        Int32Array.of(routes.localShard, isSameDeployment() && isServing() ? 1 : 0, monotonicMs()),
-      )
-    const onFrame: LinkHandlers['onFrame'] = (link, kind, words, at, end) => {
-      if (kind === PING) callersId ||= new TextDecoder().decode(words.subarray(at, end))
-      if (isForeign()) link.close('the other replica belongs to another deployment')
-      else if (kind === PING) sendPong(link)
-      else if (kind === REQUESTS && isSameDeployment()) onRequests(link, words, at, end)
-    }
+    const isServing = (): boolean => isSameDeployment() && this.options.isServing()
+    if (isForeign()) return { code: 'wrong cluster', message: OTHER_DEPLOYMENT }
+    framed.raiseLimits(MAX_QUEUED_BYTES)
     // The caller chose this replica by its last PONG, and the lease may have ended since.
-    const onChannel: ChannelRouter = (address, channel) => {
-      if (typeof address.target === 'number' && !(isSameDeployment() && isServing()))
-        channel.close('its replica has no leader')
-      else this.options.onChannel(address, channel)
+    const connection = new ShardConnection(framed, (address, channel) => {
+      if (typeof address.target === 'number' && !isServing()) channel.close('its replica has no leader')
+      else onChannel(address, channel)
+    })
+    const respond = (words: Int32Array, count: number): void =>
+      connection.sendWords(SHARD_RESPONSES_FRAME, words, count)
+    return (frame) => {
+      const { kind } = frame
+      if (kind === PING_FRAME) callersId ||= new TextDecoder().decode(frame.body)
+      if (isForeign()) framed.close(OTHER_DEPLOYMENT)
+      else if (kind === PING_FRAME)
+        connection.sendWords(PONG_FRAME, Int32Array.of(routes.localShard, isServing() ? 1 : 0, monotonicMs()))
+      else if (kind === SHARD_REQUESTS_FRAME && isSameDeployment()) onRequests(wordsOf(frame), respond)
+      else connection.receiveChannelFrame(frame)
     }
-    sendPong(new Link(connection, { onFrame, onChannel }))
-    return true
   }
 
   private followRoutingTable(): void {
@@ -194,92 +191,77 @@ export class ShardLinks {
     if (replica === undefined) {
       replica = new RemoteReplica()
       this.replicasByAddress.set(address, replica)
-      this.connect(address, replica)
+      this.startLink(address, replica)
     }
     return replica
   }
 
-  private maintainLinks(): void {
-    const nowMs = monotonicMs()
-    // After a pause, this process has not yet read the frames that would keep its links alive.
-    const wasPaused = nowMs - this.lastMaintenanceMs > 2 * PING_INTERVAL_MS
-    this.lastMaintenanceMs = nowMs
+  private maintainLinks(nowMs: number, wasPaused: boolean): void {
     this.followRoutingTable()
     for (const replicas of this.replicasByShard.values())
       for (const replica of replicas) replica.lastUsedMs = nowMs
     for (const [address, replica] of this.replicasByAddress) {
-      if ((replica.link?.multiplexer.channelCount ?? 0) > 0) replica.lastUsedMs = nowMs
+      if ((replica.connection?.multiplexer.channelCount ?? 0) > 0) replica.lastUsedMs = nowMs
       if (nowMs - replica.lastUsedMs > UNUSED_LINK_TIMEOUT_MS) {
-        replica.socket?.destroy()
+        replica.link?.stop('the link is unused')
         this.replicasByAddress.delete(address)
-      } else if (replica.socket === null) this.connect(address, replica)
-      else if (!wasPaused && nowMs - replica.lastHeardMs > DEAD_AFTER_MS) replica.socket.destroy()
-      else replica.link?.send(PING, Buffer.from(this.options.routes.deploymentId))
+      } else replica.link?.checkLiveness(nowMs, wasPaused)
     }
     this.routeWaitingChannels(nowMs)
     this.options.onLinksChecked(nowMs)
   }
 
-  private connect(address: string, replica: RemoteReplica, key = this.options.networkKeys.primary): void {
-    const { networkKeys, onLinkLost } = this.options
-    const parsed = parseMemberAddress(address)
-    if (parsed === null || this.isClosed) return
-    const linkNumber = ++this.lastLinkNumber
-    replica.linkNumber = linkNumber
-    replica.lastHeardMs = replica.lastUsedMs = monotonicMs()
-    replica.lastError = 'it belongs to another deployment, or runs a version without sharding'
-    let nextKey: Psk | undefined
-    let link: Link | null = null
-    const buffer = (this.readBuffer ??= new Uint8Array(READ_BUFFER_BYTES))
-    const callback = (length: number): boolean => {
-      link?.receive(buffer.subarray(0, length))
-      return true
-    }
-    replica.socket = dial(
-      { address: parsed, key, networkKeys, onread: { buffer, callback } },
-      (socket) => {
-        link = this.openLink(replica, socket)
+  private startLink(addressText: string, replica: RemoteReplica): void {
+    const { options } = this
+    const address = parseMemberAddress(addressText)
+    if (address === null || this.isClosed) return
+    const senderOf = (kind: number) => (framed: FramedConnection) =>
+      shardFrameWriter.writeWithoutRaftState(framed, kind, 0, Buffer.from(options.routes.deploymentId))
+    const sendPing = senderOf(PING_FRAME)
+    replica.link = new Link({
+      ...options,
+      address,
+      now: monotonicMs,
+      random: Math.random,
+      maxQueuedBytes: MAX_QUEUED_BYTES,
+      maxBackoffMs: PING_INTERVAL_MS,
+      deadAfterSilenceMs: DEAD_AFTER_MS,
+      sendHello: senderOf(SHARD_HELLO_FRAME),
+      sendPing,
+      onUp: sendPing,
+      // A link can close while the forwarder or a channel sends on it, and they are not reentrant.
+      onDown: () => {
+        replica.connection = null
+        process.nextTick(options.onLinkLost, replica.linkNumber)
       },
-      (failure) => {
-        replica.lastError = failure.message
-        if (failure.wrongKey) nextKey = networkKeys.after(key)
-      },
-    )
-    replica.socket.once('close', () => {
-      const wasLinked = replica.link !== null
-      replica.socket = replica.link = null
-      if (wasLinked) onLinkLost(linkNumber)
-      else if (nextKey !== undefined) this.connect(address, replica, nextKey)
-      this.routeWaitingChannels(monotonicMs())
+      onStateChanged: () => process.nextTick(() => this.routeWaitingChannels(monotonicMs())),
+      onReplyFrame: (frame, framed) => this.receiveReply(replica, frame, framed),
     })
+    replica.link.start()
   }
 
-  private openLink(replica: RemoteReplica, socket: Socket): Link {
-    const { routes, onResponses } = this.options
-    const events = { onFrame: () => undefined, onClosed: () => {} }
-    const connection = new FramedConnection(socket, 4096, newTrafficCounters(), monotonicMs, events)
-    sendQueryFrame(connection, Buffer.from(LINK_QUERY_PREFIX + routes.deploymentId), monotonicMs)
-    const onFrame: LinkHandlers['onFrame'] = (link, kind, words, at, end) => {
-      replica.lastHeardMs = monotonicMs()
-      if (kind === RESPONSES) onResponses(words, at, end)
-      if (kind !== PONG || end - at < 3) return
-      // A pong that was delayed gives too low an offset. The old one is lowered slowly, to follow clock
-      // drift.
-      const offsetMs = (words[at + 2]! - Math.ceil(replica.lastHeardMs)) | 0
-      const isHigher = replica.link === null || ((offsetMs - replica.clockOffsetMs) | 0) >= 0
-      replica.clockOffsetMs = isHigher ? offsetMs : (replica.clockOffsetMs - 1) | 0
-      replica.shard = words[at]!
-      replica.isServing = words[at + 1] === 1
-      replica.link = link
-      this.routeWaitingChannels(replica.lastHeardMs)
+  private receiveReply(replica: RemoteReplica, frame: Frame, framed: FramedConnection): void {
+    const nowMs = (replica.lastHeardMs = framed.lastReceivedAtMs)
+    if (frame.kind === SHARD_RESPONSES_FRAME) return void this.options.onResponses(wordsOf(frame))
+    if (frame.kind !== PONG_FRAME) return void replica.connection?.receiveChannelFrame(frame)
+    const [shard = -1, isServing, clockMs = 0] = wordsOf(frame)
+    // A pong that was delayed gives too low an offset. The old one is lowered slowly, to follow clock drift.
+    const offsetMs = (clockMs - Math.ceil(nowMs)) | 0
+    const isHigher = replica.connection === null || ((offsetMs - replica.clockOffsetMs) | 0) >= 0
+    replica.clockOffsetMs = isHigher ? offsetMs : (replica.clockOffsetMs - 1) | 0
+    replica.shard = shard
+    replica.isServing = isServing === 1
+    if (replica.connection === null) {
+      replica.connection = new ShardConnection(framed, (_, channel) => channel.close())
+      replica.linkNumber = ++this.lastLinkNumber
     }
-    return new Link(connection, { onFrame, onChannel: (_, channel) => channel.close() })
+    this.routeWaitingChannels(nowMs)
   }
 
   close(): void {
     this.isClosed = true
     clearInterval(this.timer)
-    for (const { socket } of this.replicasByAddress.values()) socket?.destroy()
+    for (const { link } of this.replicasByAddress.values()) link?.stop('this replica is stopping')
     for (const { channel } of this.waitingChannels.splice(0)) channel.close('this replica is stopping')
   }
 }

@@ -171,8 +171,6 @@ export type Hello = {
   readonly incarnationInfo?: IncarnationInfo
 }
 
-export const encodeHello = (hello: Hello): Uint8Array => encodeJson(hello)
-
 export const decodeHello = (body: Uint8Array): Hello | null => {
   const h = parseJsonObject(body)
   if (h === null || typeof h.clusterId !== 'string' || typeof h.name !== 'string') return null
@@ -214,6 +212,10 @@ const REJECTION_CODES = [
 
 const MAX_REJECTION_MESSAGE_LENGTH = 1000
 
+/** Returns true for a rejection that ends without an administrator. */
+export const isTransientRejection = ({ code }: Rejection): boolean =>
+  ['superseded', 'injected fault', 'no cluster yet', 'possible duplicate'].includes(code)
+
 export const encodeRejection = ({ message, ...rest }: Rejection): Uint8Array =>
   encodeJson({ ...rest, message: message.slice(0, MAX_REJECTION_MESSAGE_LENGTH) })
 
@@ -224,7 +226,7 @@ export const decodeRejection = (body: Uint8Array): Rejection | null => {
   return { code, message: r.message, ...(r.final === true ? { final: true } : {}) }
 }
 
-const encodeJson = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
+export const encodeJson = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
 
 const parseJsonObject = (body: Uint8Array): Record<string, unknown> | null => {
   try {
@@ -235,4 +237,5 @@ const parseJsonObject = (body: Uint8Array): Record<string, unknown> | null => {
   }
 }
 
-const dataViewOf = (body: Uint8Array): DataView => new DataView(body.buffer, body.byteOffset, body.byteLength)
+export const dataViewOf = (body: Uint8Array): DataView =>
+  new DataView(body.buffer, body.byteOffset, body.byteLength)

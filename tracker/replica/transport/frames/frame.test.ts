@@ -7,13 +7,13 @@ import {
   BATCH_FRAME,
   type BaseHeaderFields,
   bodyLengthOrHeaderError,
+  CLOSE_CHANNEL_FRAME,
   clusterIdPrefixWords,
   type Frame,
   HEADER_BYTES,
   MAX_FRAME_BYTES,
   RAFT_MESSAGE_FRAME,
   type RaftHeaderFields,
-  WEBSOCKET_RELAY_FRAME,
   writeHeader,
 } from './frame.ts'
 import {
@@ -26,7 +26,7 @@ import {
   decodeStreamChunkOrEnd,
   encodeBatchIdAndVerdict,
   encodeChunkId,
-  encodeHello,
+  encodeJson,
   encodeRejection,
   encodeStreamAck,
   encodeStreamBegin,
@@ -188,7 +188,7 @@ test('an oversized, unknown or malformed frame stops decoding', () => {
   })
   const faults: [string, (b: Buffer) => void][] = [
     ['too long', (b) => b.writeUInt32LE(11, 0)],
-    ['unknown kind', (b) => b.writeUInt8(WEBSOCKET_RELAY_FRAME + 1, 4)],
+    ['unknown kind', (b) => b.writeUInt8(CLOSE_CHANNEL_FRAME + 1, 4)],
     ['unknown kind', (b) => b.writeUInt8(0, 4)],
     ['unknown flags', (b) => b.writeUInt8(8, 6)],
     ['not a frame', (b) => b.write('GET / HTTP/1.1')],
@@ -294,10 +294,10 @@ test('a hello with a missing or out-of-range field decodes to null', () => {
     incarnation: 3,
     dial: 4,
   }
-  assert.deepEqual(decodeHello(encodeHello(hello)), hello)
+  assert.deepEqual(decodeHello(encodeJson(hello)), hello)
   for (const key of Object.keys(hello)) {
-    assert.equal(decodeHello(encodeHello({ ...hello, [key]: undefined })), null, key)
-    assert.equal(decodeHello(encodeHello({ ...hello, [key]: -1 })), null, key)
+    assert.equal(decodeHello(encodeJson({ ...hello, [key]: undefined })), null, key)
+    assert.equal(decodeHello(encodeJson({ ...hello, [key]: -1 })), null, key)
   }
   for (const text of ['', '[]', '1', 'null', '{', '{}']) assert.equal(decodeHello(Buffer.from(text)), null)
 })

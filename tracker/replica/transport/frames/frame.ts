@@ -1,5 +1,6 @@
-// The frame format between replicas: a 64-byte header followed by a body. This module encodes and validates
-// headers. See frame-decoder.ts for stream decoding and frame-body.ts for the bodies.
+// The frame format of the replica port: a 64-byte header followed by a body. This module encodes and
+// validates headers. See frame-decoder.ts for stream decoding and frame-body.ts for the bodies. Between
+// shards, only the body length, the kind and the format version are used.
 //
 // Header, little-endian, with byte offsets:
 //
@@ -21,7 +22,8 @@
 
 export const HEADER_BYTES = 64
 /** Maximum size of a frame, including the header. */
-export const MAX_FRAME_BYTES = 16 * 1024 * 1024
+export const MAX_FRAME_BYTES = 32 * 1024 * 1024
+export const MAX_BODY_BYTES = MAX_FRAME_BYTES - HEADER_BYTES
 const FRAME_FORMAT_VERSION = 2
 /** The error for a frame of format version 1. */
 export const OLD_RELEASE_ERROR =
@@ -55,7 +57,14 @@ export const QUERY_FRAME = 14
 export const QUERY_RESPONSE_FRAME = 15
 /** Frame kind for a message from one member's WebSocket front end to another's. */
 export const WEBSOCKET_RELAY_FRAME = 16
-const MAX_FRAME_KIND = WEBSOCKET_RELAY_FRAME
+/** Like HELLO, from a replica of another shard. shard/transport/ defines the bodies from here on. */
+export const SHARD_HELLO_FRAME = 17
+export const SHARD_REQUESTS_FRAME = 18
+export const SHARD_RESPONSES_FRAME = 19
+export const OPEN_CHANNEL_FRAME = 20
+export const CHANNEL_MESSAGE_FRAME = 21
+export const CLOSE_CHANNEL_FRAME = 22
+const MAX_FRAME_KIND = CLOSE_CHANNEL_FRAME
 
 const FLAG_SENDER_IS_LEADER = 1
 const FLAG_DISK_FAILING = 2
@@ -153,7 +162,7 @@ export const writeHeader = (
   stamp: RaftHeaderFields,
   bodyBytes: number,
 ): void => {
-  if (bodyBytes > MAX_FRAME_BYTES - HEADER_BYTES)
+  if (bodyBytes > MAX_BODY_BYTES)
     throw new RangeError(
       `a frame of ${bodyBytes + HEADER_BYTES} bytes exceeds the maximum of ${MAX_FRAME_BYTES} bytes`,
     )
