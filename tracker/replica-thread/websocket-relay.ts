@@ -37,7 +37,7 @@ export class WebSocketRelay {
    */
   tryDeliverRelayFrame(frame: Frame): boolean {
     if (frame.kind !== WEBSOCKET_RELAY_FRAME) return false
-    this.postToFrontEnd({ kind: 'relay', body: Uint8Array.from(frame.body) })
+    this.postToFrontEnd({ kind: 'relay', from: frame.from, body: Uint8Array.from(frame.body) })
     return true
   }
 

@@ -8,4 +8,4 @@ export type RelayEvent =
   | { readonly kind: 'self'; readonly id: number; readonly incarnation: number }
   /** The currently reachable members, sent whenever the set changes. */
   | { readonly kind: 'reach'; readonly reachableMemberIds: readonly number[] }
-  | { readonly kind: 'relay'; readonly body: Uint8Array }
+  | { readonly kind: 'relay'; readonly from: number; readonly body: Uint8Array }

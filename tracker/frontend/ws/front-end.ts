@@ -109,7 +109,7 @@ class FrontEnd implements WebFrontEnd {
     })
     replicaRelayPort.on('message', (message: RelayEvent) => {
       if (message.kind === 'reach') this.tracker.setReachableMembers(message.reachableMemberIds)
-      else if (message.kind === 'relay') this.tracker.handleRelayedSignal(message.body)
+      else if (message.kind === 'relay') this.tracker.handleRelayedSignal(message.body, message.from)
     })
     this.sweeper = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () => this.runChecks())
     this.peerRefreshTimer = setInterval(() => {

@@ -43,6 +43,7 @@ import {
   hasRecentSignalFrom,
   type PeerRegistry,
   recordWebRtcSignalFrom,
+  takeMemberOfOffer,
   type WebPeer,
 } from './connection/peer-registry.ts'
 import { NO_OFFERS, offersOf, WaitingOfferSizeBudget } from './offers.ts'
@@ -397,31 +398,38 @@ export class WebTracker {
 
   /**
    * Delivers an answer to all connections of a peer, because only the peer knows which one sent the offer.
+   * This replica may not have applied the peer's join yet, so the answer also returns the way the offer came.
    */
   private deliverAnswer(key: string, from: string, text: string): void {
     this.writeChangeRecord(KIND_PUT_PEER, 0, key)
     const { localReplicaOwnerBit } = this.announcer
     const owners = this.announcer.ownerReplicaMaskOf(this.changeRecord)
-    let delivered = this.deliverLocally(key, from, text)
+    const { registry, store } = this.options
+    const members = new Set([takeMemberOfOffer(registry.get(key.slice(0, 20) + from), key.slice(20))])
     for (let remaining = owners & ~localReplicaOwnerBit; remaining !== 0; remaining &= remaining - 1)
-      delivered = this.deliverViaReplica(remaining & -remaining, key, from, text) || delivered
+      members.add(memberOfOwnerBit(store, remaining & -remaining))
+    let delivered = this.deliverLocally(key, from, text)
+    for (const member of members) delivered = this.deliverViaMember(member, key, from, text) || delivered
     if (!delivered) this.options.counts.undelivered++
   }
 
-  private deliverLocally(key: string, from: string, text: string): boolean {
+  private deliverLocally(key: string, from: string, text: string, viaMember = 0): boolean {
     const peer = this.options.registry.get(key)
     if (peer === undefined) return false
     let delivered = false
     for (const client of isForwardedOffer(text) ? [peer.connections[0]!] : peer.connections)
       delivered = client.send(text) || delivered
     if (!delivered) return false
-    recordWebRtcSignalFrom(peer, from, this.nowMs)
+    recordWebRtcSignalFrom(peer, from, this.nowMs, viaMember)
     this.options.counts.deliveredLocally++
     return true
   }
 
   private deliverViaReplica(owner: number, key: string, from: string, text: string): boolean {
-    const member = memberOfOwnerBit(this.options.store, owner)
+    return this.deliverViaMember(memberOfOwnerBit(this.options.store, owner), key, from, text)
+  }
+
+  private deliverViaMember(member: number, key: string, from: string, text: string): boolean {
     if (!this.reachableMembers.has(member)) return false
     const body = new Uint8Array(RELAY_HEADER_BYTES + Buffer.byteLength(text))
     const bytes = Buffer.from(body.buffer)
@@ -432,14 +440,15 @@ export class WebTracker {
     return true
   }
 
-  /** Delivers a message that another replica relayed for a local peer. */
-  handleRelayedSignal(body: Uint8Array): void {
+  /** Delivers a message that `member` relayed for a local peer. */
+  handleRelayedSignal(body: Uint8Array, member = 0): void {
     if (body.length <= RELAY_HEADER_BYTES) return
     const bytes = Buffer.from(body.buffer, body.byteOffset, body.length)
     const infoHashAndPeerId = bytes.toString('latin1', 0, 40)
     this.options.counts.relaysReceived++
     const from = bytes.toString('latin1', 40, RELAY_HEADER_BYTES)
-    if (this.deliverLocally(infoHashAndPeerId, from, bytes.toString('utf8', RELAY_HEADER_BYTES))) return
+    if (this.deliverLocally(infoHashAndPeerId, from, bytes.toString('utf8', RELAY_HEADER_BYTES), member))
+      return
     this.options.counts.undelivered++
     // If the recipient is not connected here, the swarm table wrongly lists it at this replica, so queue its
     // removal.

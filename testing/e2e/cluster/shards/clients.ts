@@ -143,12 +143,7 @@ export class Browser {
     })
     assert.equal(response.incomplete, 2, JSON.stringify(response))
     const offer = await other.take('an offer', ({ offer_id }) => offer_id === id)
-    // The replica of `other` can route the answer only once it has applied this browser's join. A real
-    // browser takes longer than that to create an answer.
-    await until('the offer is answered', TIMEOUT_MS, () => {
-      if (this.received.some(({ offer_id }) => offer_id === id)) return true
-      other.send(infoHash, { to_peer_id: offer.peer_id, offer_id: id, answer: { type: 'answer', sdp: 'a' } })
-    })
+    other.send(infoHash, { to_peer_id: offer.peer_id, offer_id: id, answer: { type: 'answer', sdp: 'a' } })
     const answer = await this.take('an answer', ({ offer_id }) => offer_id === id)
     assert.deepEqual([answer.peer_id, answer.answer], [other.peerId, { type: 'answer', sdp: 'a' }])
   }

@@ -69,15 +69,24 @@ export type WebPeer = {
   lastAnnouncingClient: Client
   announcedState: AnnouncedState
   /** The peer_ids from which it recently received an offer or answer, newest last. */
-  recentSignalSenders: { readonly from: string; readonly atMs: number }[]
+  recentSignalSenders: { readonly from: string; readonly atMs: number; viaMember: number }[]
 }
 
-/** Records that the peer received an offer or answer from `from`. */
-export function recordWebRtcSignalFrom(peer: WebPeer, from: string, nowMs: number): void {
+/** Records that the peer received an offer or answer from `from`. `viaMember` relayed it, or is 0. */
+export function recordWebRtcSignalFrom(peer: WebPeer, from: string, nowMs: number, viaMember: number): void {
   peer.recentSignalSenders = peer.recentSignalSenders
     .slice(1 - MAX_RECENT_SIGNAL_SENDERS)
     .filter(({ atMs }) => nowMs - atMs < SIGNAL_SENDER_TTL_MS)
-  peer.recentSignalSenders.push({ from, atMs: nowMs })
+  peer.recentSignalSenders.push({ from, atMs: nowMs, viaMember })
+}
+
+/** Returns the member that relayed an offer from `from` which the peer has not answered yet, or 0. */
+export function takeMemberOfOffer(peer: WebPeer | undefined, from: string): number {
+  const signal = peer?.recentSignalSenders.findLast((each) => each.from === from && each.viaMember !== 0)
+  if (signal === undefined) return 0
+  const { viaMember } = signal
+  signal.viaMember = 0
+  return viaMember
 }
 
 /**
