@@ -76,10 +76,10 @@ export async function openGenerator(
   return generator
 }
 
-/** Announces the whole population, with at most `inFlight` announces at a time. */
-export async function preload(generator: Generator, inFlight: number): Promise<void> {
+/** Announces the whole population, with at most `inFlight` announces at a time. A `rate` of 0 is no limit. */
+export async function preload(generator: Generator, inFlight: number, rate = 0): Promise<void> {
   await connect(generator)
-  const work = { ...JOINS, numwant: 0, window: Math.ceil(inFlight / generator.sockets.socketCount) }
+  const work = { ...JOINS, numwant: 0, rate, window: Math.ceil(inFlight / generator.sockets.socketCount) }
   const missing = await generator.preload(work, () => {}, Math.max(120_000, generator.model.shape.peers / 10))
   if (missing > 0) throw new Error(`${missing} peers were never acknowledged`)
 }

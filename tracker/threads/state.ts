@@ -32,7 +32,10 @@ const MIN_INTERVAL_WORD_INDEX = 51
 export const allocateSharedStateBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024)
 
 /** Returns the machine's monotonic clock in milliseconds. It is the same in all threads. */
-export const monotonicMs = (): number => Number(process.hrtime.bigint() / 1000n) / 1000
+export function monotonicMs(): number {
+  const time = process.hrtime()
+  return time[0] * 1000 + time[1] / 1e6
+}
 
 /** Returns the float64 index at which a leadership period's start time and lease expiry are stored. */
 const leadershipTimesFloatIndex = (tenure: number): number =>

@@ -44,6 +44,8 @@ const EMPTY_TRACKER_AGE_MS = 30_000
 /** V8 shrinks its heaps about 110 s after the start. That must not happen during a long preload. */
 const HEAP_SHRINK_MS = 140_000
 const LONG_PRELOAD_PEERS = 2_000_000
+/** Flood protection would shed a faster preload, because it comes from a few addresses. */
+const JOIN_RATE_BELOW_FLOOD_THRESHOLD = 15_000
 /** A generous estimate, for choosing `--memory`. */
 const TABLE_BYTES_PER_PEER = 120
 
@@ -55,6 +57,8 @@ type Preload = {
   readonly wrapSockets?: (sockets: LoadSockets) => LoadSockets
   /** If set, memory is read this long after the tracker became idle, before and after the preload. */
   readonly settleMs?: number
+  /** Joins per second. The default is no limit. */
+  readonly joinRate?: number
 }
 
 export const udpTraffic = (bench: Bench, torrents = 10_000, peers = 100_000, numwant = 30): Traffic => ({
@@ -72,7 +76,7 @@ export const udpTraffic = (bench: Bench, torrents = 10_000, peers = 100_000, num
 export async function preloadTracker(
   bench: Bench,
   server: RunningServer,
-  { work = REFRESHES, wrapSockets, settleMs }: Preload = {},
+  { work = REFRESHES, wrapSockets, settleMs, joinRate }: Preload = {},
 ): Promise<Tracker> {
   const { name, port, model, numwant } = server
   const generator = await openGenerator(bench, port, model, wrapSockets)
@@ -86,7 +90,7 @@ export async function preloadTracker(
   }
   const [bytesBefore, cpuBefore] = [await settledBytes(), cpuMicroseconds(pids)]
   // Skep commits joins in batches. The receive buffers of other trackers overflow with as many in flight.
-  await preload(generator, name.startsWith(SKEP) ? 4096 : 256)
+  await preload(generator, name.startsWith(SKEP) && joinRate === undefined ? 4096 : 256, joinRate)
   const cost = {
     'CPU per join, µs': (cpuMicroseconds(pids) - cpuBefore) / model.shape.peers,
     'memory per peer, bytes': ((await settledBytes()) - bytesBefore) / model.shape.peers,
@@ -154,7 +158,9 @@ const throughput = (
   description: `Refreshes of ${describe(torrents, peers)}, with numwant ${numwant}`,
   async run(bench) {
     const traffic = udpTraffic(bench, torrents, peers, numwant)
-    await compareSaturated(bench, await startTrackers(bench, serversFor(bench, ['udp'], flags), traffic))
+    const options = flags === DEFAULT_SETTINGS ? { joinRate: JOIN_RATE_BELOW_FLOOD_THRESHOLD } : {}
+    const servers = serversFor(bench, ['udp'], flags)
+    await compareSaturated(bench, await startTrackers(bench, servers, traffic, options))
   },
 })
 

@@ -82,5 +82,7 @@ export type ConnectionOwner = {
    * total exceeds the limit and `connectionBytes`, the connection's own total, exceeds an equal share of it.
    */
   tryAddBufferedBytes(bytes: number, connectionBytes?: number): boolean
+  /** Counts a connection against the limits until `onClosed` is called. */
+  addConnection(connection: TrackedConnection): void
   onClosed(connection: TrackedConnection): void
 }

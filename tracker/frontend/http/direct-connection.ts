@@ -40,7 +40,11 @@ export class DirectConnection implements ResponseRecipient, ConnectionSource, Tr
     this.closeAfterResponse = closeAfterResponse
     const response = owner.router.routeFastPath(this, monotonicMs())
     owner.workBudget.chargeWorkUnits(this.quota, workUnitsOf(nextRequestOffset, response.length))
-    if (response !== '') this.send(response)
+    const unsent = response === '' ? null : this.descriptor.send(response, closeAfterResponse)
+    // Most connections end here. Only the others need to count against the connection limits.
+    if (unsent === '' && closeAfterResponse) return this.descriptor.close()
+    owner.addConnection(this)
+    if (unsent !== null) this.afterSend(unsent)
   }
 
   respond(status: number, body: string): void {
@@ -48,12 +52,11 @@ export class DirectConnection implements ResponseRecipient, ConnectionSource, Tr
     const response = httpResponse(status, body, this.closeAfterResponse)
     // Closing a descriptor with unread input would reset the connection and discard the response.
     const input = this.descriptor.receive()
-    if (input === '') this.send(response)
+    if (input === '') this.afterSend(this.descriptor.send(response, this.closeAfterResponse))
     else this.continueOnSocket(input, response)
   }
 
-  private send(response: string): void {
-    const unsent = this.descriptor.send(response, this.closeAfterResponse)
+  private afterSend(unsent: string): void {
     if (unsent === '' && this.closeAfterResponse) this.close()
     else if (unsent === '' && this.descriptor.tryWatch(() => this.onReadable()))
       this.idleSinceMs = monotonicMs()

@@ -97,7 +97,7 @@ export class EventLoopWorkBudget {
 }
 
 export class AddressQuotas {
-  private readonly quotasByAddress = new Map<string, AddressQuota>()
+  private readonly quotasByAddress = new Map<AddressKey, AddressQuota>()
   private readonly maxConnections: number
   /** The quota shared by trusted proxies. It is unlimited, because a proxy represents many clients. */
   private readonly unlimitedProxyQuota = new AddressQuota(Number.POSITIVE_INFINITY)
@@ -134,9 +134,11 @@ export class AddressQuotas {
   }
 }
 
+export type AddressKey = string | number
+
 /** Returns a key for per-client limits that identifies an IPv4 address or an IPv6 /64. */
-export const addressKeyOf = ({ v6, words }: Pick<ClientAddress, 'v6' | 'words'>): string =>
-  v6 ? `${words[0]}:${words[1]}` : String(words[0])
+export const addressKeyOf = ({ v6, words }: Pick<ClientAddress, 'v6' | 'words'>): AddressKey =>
+  v6 ? `${words[0]}:${words[1]}` : words[0]!
 
 /**
  * True if a connection may keep `ownBytes` buffered. While all connections together exceed `maxTotalBytes`,

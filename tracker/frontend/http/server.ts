@@ -275,11 +275,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       !this.isAtAddressLimit(quota) &&
       this.workBudget.hasBudgetLeftFor(quota)
     ) {
-      const connection = new DirectConnection(descriptor, source, this)
       this.httpCounters.connections++
       this.httpCounters.connectionsDirect++
-      this.addConnection(connection)
-      connection.processParsedRequest()
+      new DirectConnection(descriptor, source, this).processParsedRequest()
     } else this.onConnection(descriptor.toSocket(input, SOCKET_OPTIONS))
   }
 
@@ -363,7 +361,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return quota.openConnections >= this.addressQuotas.connectionLimitOf(quota, this.connections.size)
   }
 
-  private addConnection(connection: TrackedConnection): void {
+  addConnection(connection: TrackedConnection): void {
     this.addressQuotas.countOpenedConnection(connection.quota, connection.client)
     this.connections.add(connection)
     // At the connection limit, stop listening only after this event loop iteration. Closing the listener now

@@ -2,7 +2,7 @@
 // publishing a torrent. It tracks a bounded number of addresses.
 
 import type { ClientAddress } from '../http/request/address.ts'
-import { addressKeyOf } from '../http/scheduling.ts'
+import { type AddressKey, addressKeyOf } from '../http/scheduling.ts'
 
 /**
  * Maximum number of tracked addresses (/64 prefixes for IPv6). The least recently seen one is evicted first.
@@ -13,7 +13,7 @@ export class AddressTokenBuckets {
   private readonly maxTokens: number
   private readonly msPerToken: number
   private readonly bucketsByAddress = new Map<
-    string,
+    AddressKey,
     { readonly tokens: number; readonly updatedMs: number }
   >()
 

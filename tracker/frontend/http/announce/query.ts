@@ -35,7 +35,6 @@ export const FULL_SCRAPE_DISABLED = queryError(
 )
 
 const PERCENT = 0x25
-const AMPERSAND = 0x26
 const MINUS = 0x2d
 const PLUS = 0x2b
 const SPACE = 0x20
@@ -135,7 +134,7 @@ export class AnnounceQuery {
     this.numwant = -1
     this.compact = true
     this.noPeerId = false
-    this.transferWords.fill(0)
+    for (let i = 0; i < 6; i++) this.transferWords[i] = 0
     this.infoHashParameterCount = 0
     this.peerIdParameterCount = 0
     this.oneIfLeecher = 1
@@ -144,10 +143,11 @@ export class AnnounceQuery {
     this.isStoppedEvent = false
     this.credential.clear()
     if (queryEndsInSignature(text, end)) this.credential.parseSignedQuery('/announce', text, from, end)
-    for (let at = from; at < end; ) {
-      const next = endOfParameter(text, at, end)
+    for (let at = from, percentAt = -1; at < end; ) {
+      const next = offsetOf('&', text, at, end)
+      if (percentAt < at) percentAt = offsetOf('%', text, at, end)
       let error: QueryError | null
-      if (!hadPercentSign || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
+      if (percentAt >= next || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
         error = this.parseParameter(text, at, next)
       else {
         const decoded = percentDecodeParameter(text.slice(at, next))
@@ -244,8 +244,9 @@ export class ScrapeQuery {
     this.infoHashCount = 0
     this.credential.clear()
     if (queryEndsInSignature(text, end)) this.credential.parseSignedQuery('/scrape', text, from, end)
-    for (let at = from; at < end; ) {
-      const next = endOfParameter(text, at, end)
+    for (let at = from, percentAt = -1; at < end; ) {
+      const next = offsetOf('&', text, at, end)
+      if (percentAt < at) percentAt = offsetOf('%', text, at, end)
       if (text.startsWith('t=', at)) this.credential.parsePasskeyText(text, at + 2, next)
       else if (text.startsWith('passkey=', at)) this.credential.parsePasskeyText(text, at + 8, next)
       let decoded = text
@@ -253,7 +254,7 @@ export class ScrapeQuery {
       let last = next
       if (!text.startsWith('info_hash=', at)) {
         value = -1
-        if (hadPercentSign) {
+        if (percentAt < next) {
           decoded = percentDecodeParameter(text.slice(at, next))
           if (decoded.startsWith('info_hash=')) value = 10
           last = decoded.length
@@ -274,17 +275,10 @@ export class ScrapeQuery {
 const queryEndsInSignature = (text: string, end: number): boolean =>
   text.startsWith(MAC_PARAMETER_PREFIX, end - SIGNATURE_LENGTH - MAC_PARAMETER_PREFIX.length)
 
-/** True if the query parameter that `endOfParameter` last scanned contains a percent sign. */
-let hadPercentSign = false
-
-function endOfParameter(text: string, from: number, end: number): number {
-  hadPercentSign = false
-  for (let at = from; at < end; at++) {
-    const code = text.charCodeAt(at)
-    if (code === AMPERSAND) return at
-    if (code === PERCENT) hadPercentSign = true
-  }
-  return end
+/** Returns the offset of the first `character` in text[from..end), or `end` if there is none. */
+function offsetOf(character: string, text: string, from: number, end: number): number {
+  const at = text.indexOf(character, from)
+  return at < 0 || at > end ? end : at
 }
 
 /**

@@ -31,26 +31,21 @@ export function parseAddress(text: string): ClientAddress | null {
 export function clientAddressFromBytes(bytes: Uint8Array): ClientAddress {
   const mapped =
     bytes.length === 16 && bytes[10] === 255 && bytes[11] === 255 && bytes.every((b, i) => i > 9 || b === 0)
-  return clientAddressKeepingFamily(mapped ? bytes.slice(12) : bytes)
+  const from = mapped ? 12 : 0
+  const length = bytes.length - from
+  // This runs for every connection. A loop is much cheaper than views, copies and spread arguments.
+  const words = new Int32Array(4)
+  let bencodedExternalIp = length === 16 ? '16:' : '4:'
+  for (let i = 0; i < length; i++) {
+    words[i >> 2]! |= bytes[from + i]! << ((i & 3) * 8)
+    bencodedExternalIp += String.fromCharCode(bytes[from + i]!)
+  }
+  return { v6: length === 16, words, bencodedExternalIp }
 }
 
 export function addressText({ v6, words }: ClientAddress): string {
   const bytes = new Uint8Array(words.buffer)
   return v6 ? formatIPv6(bytes, 0) : formatIPv4(bytes, 0)
-}
-
-// V8 keeps a small typed array on its heap, unless `buffer` is read. A copy of this scratch space stays
-// there.
-const scratchWords = new Int32Array(4)
-const scratchBytes = new Uint8Array(scratchWords.buffer)
-
-function clientAddressKeepingFamily(bytes: Uint8Array): ClientAddress {
-  scratchBytes.fill(0).set(bytes)
-  return {
-    v6: bytes.length === 16,
-    words: scratchWords.slice(),
-    bencodedExternalIp: `${bytes.length}:${String.fromCharCode(...bytes)}`,
-  }
 }
 
 /** The networks that are trusted to report a client's address, given as addresses or CIDR blocks. */

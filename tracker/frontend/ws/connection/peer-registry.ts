@@ -4,7 +4,7 @@
 
 import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import { shrinkingShareOf } from '../../../swarm/accounting/shrinking-share.ts'
-import { addressKeyOf } from '../../http/scheduling.ts'
+import { type AddressKey, addressKeyOf } from '../../http/scheduling.ts'
 
 /** Maximum number of peers per replica. Each takes about 300 bytes. */
 export const MAX_PEERS_PER_REPLICA = 262_144
@@ -62,7 +62,7 @@ export type WebPeer = {
   /** The info_hash followed by the peer_id: 40 characters. */
   readonly infoHashAndPeerId: string
   /** The key of the address that created the peer. The peer counts against that address's limit. */
-  readonly creatorAddressKey: string
+  readonly creatorAddressKey: AddressKey
   /** The peer's connections, oldest first. */
   connections: Client[]
   /** The peer's connection that announced most recently. */
@@ -98,7 +98,7 @@ export const hasRecentSignalFrom = (peer: WebPeer, from: string, nowMs: number):
 
 export class PeerRegistry {
   private readonly peersByKey = new Map<string, WebPeer>()
-  private readonly peerCountsByAddress = new Map<string, number>()
+  private readonly peerCountsByAddress = new Map<AddressKey, number>()
   private roundRobinIterator: Iterator<WebPeer> = this.peersByKey.values()
 
   get size(): number {
