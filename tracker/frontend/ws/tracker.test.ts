@@ -220,6 +220,17 @@ test("denying an impostor's network keeps the peer's first connection", (t) => {
   assert.deepEqual([w.swarmCounts, ann.takeReceived().length, impostor.announcedPeers.size], [[0, 2], 1, 0])
 })
 
+test('only the first connection of a peer can make it a seeder, which gets no offers from seeders', (t) => {
+  const w = new Fixture(t)
+  const [ann, impostor] = [new FakeClient(), new FakeClient()]
+  w.announce(ann, 'ann')
+  w.announce(impostor, 'ann', { left: 0, event: 'completed' })
+  w.advanceSeconds(20)
+  assert.deepEqual(w.swarmCounts, [0, 1])
+  w.announce(ann, 'ann', { left: 0 })
+  assert.deepEqual(w.swarmCounts, [1, 0])
+})
+
 test('offers go to the replica of the first connection while it is reachable', (t) => {
   const w = new Fixture(t, { storesPeerDetails: true })
   const [impostor, bob] = [new FakeClient(), new FakeClient()]

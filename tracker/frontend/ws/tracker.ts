@@ -202,7 +202,11 @@ export class WebTracker {
     const key = keyOf(announce)
     const isLeave = event === 'stopped'
     const flags = event === 'completed' ? COMPLETED_EVENT_FLAG : event === 'started' ? STARTED_EVENT_FLAG : 0
-    this.writeChangeRecord(isLeave ? KIND_REMOVE_PEER : KIND_PUT_PEER, flags, key, announce)
+    const peer = registry.get(key)
+    // Seeders send no offers to a seeder, so only the connection that gets the offers decides this.
+    const isLaterConnection = peer !== undefined && peer.connections[0] !== client
+    const state = isLaterConnection ? { ...announce, seeder: peer.announcedState.seeder } : announce
+    this.writeChangeRecord(isLeave ? KIND_REMOVE_PEER : KIND_PUT_PEER, flags, key, state)
     request.words = this.changeRecord
     request.at = 0
     request.numwant = recipientCountFor(offers)
@@ -210,8 +214,7 @@ export class WebTracker {
 
     let result = pipeline.announce(request)
     if (result !== outcomes.SERVED && result !== outcomes.AWAIT_COMMIT) return result
-    const peer = registry.get(key)
-    if (!isLeave && !registry.register(key, client, announce)) return outcomes.PEER_LIMIT
+    if (!isLeave && !registry.register(key, client, state)) return outcomes.PEER_LIMIT
     // A stopped peer stays in the swarm if it has another WebSocket connection.
     if (isLeave && peer !== undefined && !registry.unregister(peer, client))
       result = pipeline.serveWithoutChange(request, outcomes.SERVED)
