@@ -3,15 +3,20 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readdirSync } from 'node:fs'
+import { readdirSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
+import { join } from 'node:path'
+import { Duplex, PassThrough } from 'node:stream'
 import { test } from 'node:test'
+import { connect as connectTls } from 'node:tls'
+import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { announcePath, createTempDir, ctl, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './process.case.ts'
 
 const WAIT_MS = 60_000
 const OPEN_FILE_LIMIT = 200
+const FLOOD_ADDRESSES = 250
 
 async function assertControlApiResponds(dataDir: string, port: unknown): Promise<void> {
   const { code, text } = await ctl('status', `--data-dir=${dataDir}`, `--control-port=${port}`)
@@ -56,4 +61,46 @@ test('more connections than file descriptors stop neither the replica nor later 
   await until('an announce succeeds', WAIT_MS, () => announces(port, 1))
   // The last announce and the control call may have left their connections open.
   await until('the descriptors are closed', WAIT_MS, () => descriptorCount() <= before + 2)
+})
+
+/** Returns the first message of a TLS client. Sending it again costs nothing, and the server a handshake. */
+async function clientHello(): Promise<Buffer> {
+  const sent = new PassThrough()
+  const client = connectTls({ socket: Duplex.from({ readable: new PassThrough(), writable: sent }) })
+  const [hello] = await once(sent, 'data')
+  client.on('error', () => {}).destroy()
+  return hello
+}
+
+test('the control API and plain announces are served during a flood of TLS handshakes', async (t) => {
+  const [dataDir, files] = [createTempDir(t), createTempDir(t)]
+  const pair = createCertificateAuthority('Test', 2).issue({ names: ['127.0.0.1'], days: 1 })
+  const tlsFlags = (['key', 'cert'] as const).map((part) => {
+    writeFileSync(join(files, part), pair[part])
+    return `--tls-${part}=${join(files, part)}`
+  })
+  const replica = spawnSkep(t, [
+    'tracker',
+    ...LOCAL_FLAGS_WITH_JSON_LOGS,
+    `--data-dir=${dataDir}`,
+    ...tlsFlags,
+  ])
+  const { http, control } = await replica.waitForLog(/^serving$/)
+  const [port, hello] = [Number(http), await clientHello()]
+  let handshakes = 0
+  const flood = (localAddress: string): void => {
+    const socket = connect({ port, host: '127.0.0.1', localAddress }).on('error', () => {})
+    socket.write(hello)
+    socket.on('close', () => t.signal.aborted || flood(localAddress))
+    socket.once('data', () => {
+      handshakes++
+      socket.resetAndDestroy()
+    })
+  }
+  for (let i = 1; i <= FLOOD_ADDRESSES; i++) flood(`127.0.1.${i}`)
+  await until('the flood is under way', WAIT_MS, () => handshakes > FLOOD_ADDRESSES)
+  const before = handshakes
+  await assertControlApiResponds(dataDir, control)
+  for (let i = 1; i <= 3; i++) assert.ok(await announces(port, i))
+  assert.ok(handshakes > before, 'the flood has stopped')
 })
