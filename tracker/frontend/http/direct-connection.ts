@@ -42,7 +42,7 @@ export class DirectConnection implements ResponseRecipient, ConnectionSource, Tr
     owner.workBudget.chargeWorkUnits(this.quota, workUnitsOf(nextRequestOffset, response.length))
     const unsent = response === '' ? null : this.descriptor.send(response, closeAfterResponse)
     // Most connections end here. Only the others need to count against the connection limits.
-    if (unsent === '' && closeAfterResponse) return this.descriptor.close()
+    if (unsent === '' && closeAfterResponse) return void this.descriptor.close()
     owner.addConnection(this)
     if (unsent !== null) this.afterSend(unsent)
   }

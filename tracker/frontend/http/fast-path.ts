@@ -135,8 +135,13 @@ export class FastPathParser {
   }
 }
 
-const headerNameEquals = (text: string, at: number, colon: number, name: string): boolean =>
-  colon - at === name.length && text.slice(at, colon).toLowerCase() === name
+/** Compares a simple header name, ignoring its case, with `name`, which is in lower case. */
+function headerNameEquals(text: string, at: number, colon: number, name: string): boolean {
+  if (colon - at !== name.length) return false
+  for (let i = 0; i < name.length; i++)
+    if ((text.charCodeAt(at + i) | 0x20) !== name.charCodeAt(i)) return false
+  return true
+}
 
 /**
  * True if the header name has only letters, digits, hyphens and underscores. Other legal characters are left
