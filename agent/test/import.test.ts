@@ -12,7 +12,7 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import type { ImportedTorrent } from '@skep/wire/agent/import.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
@@ -176,14 +176,16 @@ test("paths that lead out of the torrent's directory or to the agent's secrets a
   assert.deepEqual((await client.request({ command: 'list' })).torrents, [])
 })
 
-test("BitComet's padding files, which libtorrent 2.0.8 and 2.1.1 do not store, need not exist", async (t) => {
-  const { client, folder, importTorrent } = await setUp(t)
+const BITCOMET_PADDING =
+  '_____padding_file_0_if you see this file, please update to BitComet 0.85 or above____'
+
+/** Imports a complete torrent with one padding file, which is on disk if `storedPadding` is given. */
+async function importPaddedTorrent(t: TestContext, paddingPath: string, storedPadding?: Uint8Array) {
+  const scene = await setUp(t)
+  const attr = paddingPath === BITCOMET_PADDING ? undefined : 'p'
   const files = [
     { path: ['one'], length: 100 },
-    {
-      path: ['_____padding_file_0_if you see this file, please update to BitComet 0.85 or above____'],
-      length: PIECE_BYTES - 100,
-    },
+    { path: paddingPath.split('/'), length: PIECE_BYTES - 100, attr },
     { path: ['two'], length: PIECE_BYTES },
   ]
   const firstHash = createHash('sha1')
@@ -191,16 +193,51 @@ test("BitComet's padding files, which libtorrent 2.0.8 and 2.1.1 do not store, n
     .digest()
   const { length: _, ...info } = { ...INFO, files, pieces: Buffer.concat([firstHash, PIECE_HASH]) }
   const source = { kind: 'torrent', torrent: encode({ info }).toBase64() } as const
-  mkdirSync(join(folder, 'a'))
-  writeFileSync(join(folder, 'a/one'), DATA.subarray(0, 100))
-  writeFileSync(join(folder, 'a/two'), DATA.subarray(0, PIECE_BYTES))
-  const { infoHash } = await importTorrent({
+  const top = join(scene.folder, 'a')
+  mkdirSync(dirname(join(top, paddingPath)), { recursive: true })
+  writeFileSync(join(top, 'one'), DATA.subarray(0, 100))
+  writeFileSync(join(top, 'two'), DATA.subarray(0, PIECE_BYTES))
+  if (storedPadding) writeFileSync(join(top, paddingPath), storedPadding)
+  const { infoHash } = await scene.importTorrent({
     source,
     files: files.map(() => ({ path: null, priority: 'normal' })),
   })
-  await waitForTorrent(client, isSeeding)
+  await waitForTorrent(scene.client, isSeeding)
+  return { ...scene, source, top, infoHash }
+}
+
+test("BitComet's padding files, which libtorrent 2.0.8 and 2.1.1 do not store, need not exist", async (t) => {
+  const { client, source, top, infoHash } = await importPaddedTorrent(t, BITCOMET_PADDING)
   await client.request({ command: 'remove', torrents: [infoHash] })
   await client.request({ command: 'add', source })
   await waitForTorrent(client, isSeeding)
-  assert.deepEqual(readdirSync(join(folder, 'a')), ['one', 'two'])
+  assert.deepEqual(readdirSync(top), ['one', 'two'])
+})
+
+const ZEROS = new Uint8Array(PIECE_BYTES - 100)
+
+for (const [what, path, bytes, stays] of [
+  ["deletes BitComet's padding file, which Transmission 3.00 stores", BITCOMET_PADDING, ZEROS, false],
+  ['deletes the BEP 47 padding file that Transmission 4 stores', `.pad/${ZEROS.length}`, ZEROS, false],
+  ['keeps a padding file that holds data', BITCOMET_PADDING, ZEROS.with(-1, 1), true],
+  ["keeps a user's file that the torrent calls padding", 'disk.img', ZEROS, true],
+] as const)
+  test(`\`remove --data\` ${what}`, async (t) => {
+    const { top, infoHash, removeData } = await importPaddedTorrent(t, path, bytes)
+    await removeData(infoHash)
+    assert.deepEqual([existsSync(top), existsSync(join(top, path))], [stays, stays])
+  })
+
+test('`remove --data` keeps the padding files of data that stays', async (t) => {
+  const { top, infoHash, removeData } = await importPaddedTorrent(t, BITCOMET_PADDING, ZEROS)
+  writeFileSync(join(top, 'two'), USER_DATA)
+  await removeData(infoHash)
+  assert.deepEqual(readdirSync(top), [BITCOMET_PADDING, 'two'])
+})
+
+test('a move leaves no padding files behind', async (t) => {
+  const { client, folder, top, infoHash } = await importPaddedTorrent(t, BITCOMET_PADDING, ZEROS)
+  await client.request({ command: 'move', torrent: infoHash, folder: join(folder, 'new') })
+  await waitForTorrent(client, (row) => isSeeding(row) && row.folder.endsWith('new'))
+  assert.deepEqual([existsSync(top), readdirSync(join(folder, 'new/a'))], [false, ['one', 'two']])
 })

@@ -162,6 +162,14 @@ test('reconnects after a timeout and requests one part at a time, in case the pe
   assert.deepEqual(requests, [[1, 0]])
 })
 
+test('keeps rTorrent 0.9.8 as a peer when it sends an empty last part', () => {
+  const { state, run, disconnected } = simulateMetadataDownload([
+    { ...honestPeer, part: (part) => (part === 5 ? new Uint8Array() : honestPeer.part(part)) },
+  ])
+  run()
+  assert.deepEqual([disconnected, state.candidates.isBanned('10.0.0.1')], [[], false])
+})
+
 const contents: Contents = {
   infoHashV1: new Uint8Array(20),
   infoHashV2: null,

@@ -20,7 +20,7 @@ const NO_PROGRESS_TIMEOUT_MS = 20_000
 const PEER_RETRY_DELAY_MS = 30_000
 /** Maximum number of outstanding metadata requests per peer. Transmission 3 is very slow with only one. */
 const MAX_OUTSTANDING_PARTS = 8
-/** rTorrent serves one metadata request at a time. */
+/** rTorrent serves one metadata request at a time. Even two are too many, so no single limit suits all. */
 const RTORRENT_PEER_ID_PREFIX = '-lt'
 const MAX_CONNECTIONS = 30
 /**
@@ -240,7 +240,9 @@ function onMetadataMessage(
   const { part, bytes } = message
   if (part >= peer.nextPartToRequest || receivedParts[part] !== undefined) return
   if (bytes.length !== Math.min(PART_BYTES, claimedMetadataBytes(peer) - part * PART_BYTES)) {
-    banPeer(state, peer, effects)
+    // rTorrent sends an empty last part if the size is a multiple of 16 KiB. It can still send pieces.
+    if (bytes.length === 0) abandonDownloadFromPeer(state, peer)
+    else banPeer(state, peer, effects)
     return
   }
   receivedParts[part] = new Uint8Array(bytes)

@@ -279,6 +279,7 @@ function onBitfieldOrHaveAllOrNone(
   event: BitfieldOrHaveAllNoneEvent,
   effects: TorrentEffects,
 ): void {
+  if (event.kind === 'have-none') return
   const countBefore = peer.havePieceCount + peer.rejectedPieces.length
   if (event.kind === 'have-all') markSeeder(t, peer)
   else if (event.kind === 'bitfield' && !applyBitfield(t, peer, event.bitfield)) {
@@ -286,8 +287,7 @@ function onBitfieldOrHaveAllOrNone(
     return
   }
   onPeerGainedPieces(t, peer, effects)
-  if (event.kind !== 'have-none' && peer.havePieceCount <= countBefore)
-    addFloodPenalty(t, peer, PIECE_SCAN_PENALTY_POINTS, effects)
+  if (peer.havePieceCount <= countBefore) addFloodPenalty(t, peer, PIECE_SCAN_PENALTY_POINTS, effects)
 }
 
 function onHave(t: Torrent, peer: Peer, piece: number, effects: TorrentEffects): void {

@@ -97,12 +97,13 @@ test('a lookup skips unresponsive nodes and reaches the eight closest responsive
       if (dead.has(i)) unanswered.push(queried)
       else {
         responded.push(i)
-        lookup.recordResponse(queried, queried.id!, [], null)
+        lookup.recordResponse(queried, queried.id!, [], null, now + 2750)
       }
     }
-  assert.ok(!lookup.isDone(5000), 'closer nodes may still respond')
+  assert.ok(!lookup.isDone(5000), 'on this slow link, closer nodes may still respond')
+  assert.ok(lookup.isDone(8000), 'they have had more than twice the round trip')
   for (const candidate of unanswered) lookup.recordTimeout(candidate)
-  assert.ok(lookup.isDone(6000))
+  assert.ok(lookup.isDone(5000))
   assert.deepEqual(responded, [6, 7, 8, 9, 10, 11, 12, 13])
 })
 

@@ -110,3 +110,26 @@ test('peers find each other when all nodes share one public subnet', () => {
   world.clock.advance(MINUTE_MS)
   assert.ok(leechers.every(({ foundAddresses }) => foundAddresses.has(seeder.at.address)))
 })
+
+test('a lookup does not wait for the timeouts of nodes that have left', () => {
+  const world = new SimulatedNetwork(8)
+  world.packetLossRate = 0
+  const nodes = world.populate(60)
+  const infoHash = world.random.bytes(20)
+  nodes.sort((a, b) => compareDistance(infoHash, a.node.id, b.node.id))
+  world.leave(nodes[0]!.at)
+  const outcome = runPeerSearch(world, nodes.at(-1)!.node, infoHash, 7000)
+  world.clock.advance(5000)
+  assert.equal(outcome.announcedNodeCount, K)
+})
+
+test('a peer that floods `port` messages does not hold up a lookup', () => {
+  const world = new SimulatedNetwork(9)
+  world.packetLossRate = 0
+  const { node } = world.populate(20).at(-1)!
+  const { address } = world.randomEndpoint()
+  for (let port = 1; port <= 5000; port++) node.pingToAddNode({ address, port }, world.clock.now())
+  const outcome = runPeerSearch(world, node, world.random.bytes(20), 7000)
+  world.clock.advance(4000)
+  assert.equal(outcome.announcedNodeCount, K)
+})

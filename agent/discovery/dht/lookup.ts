@@ -37,6 +37,7 @@ export class Lookup {
   /** The nodes known to this lookup: bootstrap nodes first, then the others by increasing distance. */
   private readonly candidates: LookupCandidate[] = []
   private readonly seenEndpoints = new Set<string>()
+  private slowestResponseMs = 0
 
   constructor(target: Uint8Array, seeds: readonly NodeInfo[], bootstrapNodes: readonly Endpoint[]) {
     this.targetId = target
@@ -60,15 +61,19 @@ export class Lookup {
   }
 
   /**
-   * True if no node is left to query, and every query to a node closer than the K closest responders has
-   * ended. Slow queries count too, because on a slow link all queries are slow.
+   * True if no node is left to query, and no closer node is likely to respond. Once K nodes have responded,
+   * their round trips show how long a query is worth waiting for. On a slow link, all queries are slow.
    */
   isDone(now: number): boolean {
+    const patienceMs = Math.max(SLOW_QUERY_THRESHOLD_MS, 2 * this.slowestResponseMs)
     let responders = 0
-    for (const { state, hasValidBep42Id } of this.candidates) {
-      if (state === 'queried') return false
+    let hasOverdueQuery = false
+    for (const { state, hasValidBep42Id, queriedAtMs } of this.candidates) {
+      if (state === 'queried' && now - queriedAtMs < patienceMs) return false
+      hasOverdueQuery ||= state === 'queried'
       if (state === 'responded' && hasValidBep42Id && ++responders === K) break
     }
+    if (hasOverdueQuery && responders < K) return false
     return this.sentQueryCount >= MAX_QUERIES_PER_LOOKUP || this.firstEligibleCandidate(now) === null
   }
 
@@ -111,6 +116,7 @@ export class Lookup {
     id: Uint8Array,
     nodes: readonly NodeInfo[],
     token: Uint8Array | null,
+    now: number,
   ): boolean {
     if (candidate.id !== null && compareDistance(this.targetId, candidate.id, id) !== 0) {
       candidate.state = 'timed-out'
@@ -118,6 +124,7 @@ export class Lookup {
     }
     candidate.state = 'responded'
     candidate.announceToken = token
+    this.slowestResponseMs = Math.max(this.slowestResponseMs, now - candidate.queriedAtMs)
     if (candidate.id === null) {
       // The bootstrap node's ID is now known, so it competes for the announce like any other node.
       this.candidates.splice(this.candidates.indexOf(candidate), 1)

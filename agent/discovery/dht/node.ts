@@ -40,6 +40,8 @@ const QUERY_TIMEOUT_MS = 6000
 /** A query fails if the pacing of its node delays it for longer than this. */
 const MAX_PACING_DELAY_MS = 15_000
 const MAX_PENDING_QUERIES = 2048
+/** Keeps a peer that sends many `port` messages from taking all pending queries. */
+const MAX_PENDING_PINGS_PER_HOST = K
 const MAX_RUNNING_LOOKUPS = 256
 /** Interval at which the node pings its least recently seen contact and refreshes a non-full bucket. */
 const TABLE_MAINTENANCE_INTERVAL_MS = 3000
@@ -125,6 +127,7 @@ export class DhtProtocolNode {
   private readonly pacer: QueryRateLimiter
   private readonly externalAddressVotes = new ExternalAddressVotes()
   private readonly pendingQueries = new Map<number, PendingQuery>()
+  private readonly pendingPingsByHost = new Map<string, number>()
   private readonly runningLookups = new Set<RunningLookup>()
   private bootstrapNodes: readonly Endpoint[] = []
   /** True once a bootstrap node or a saved node has responded. */
@@ -186,7 +189,16 @@ export class DhtProtocolNode {
 
   /** Pings a node, for example one from a `port` message (BEP 5). It is added to the table if it responds. */
   pingToAddNode(to: Endpoint, now: number): void {
-    this.sendQuery({ method: 'ping' }, to, () => {}, now)
+    const host = hostKeyOf(to.address)
+    const count = this.pendingPingsByHost.get(host) ?? 0
+    if (count >= MAX_PENDING_PINGS_PER_HOST) return
+    this.pendingPingsByHost.set(host, count + 1)
+    const onEnd = (): void => {
+      const left = this.pendingPingsByHost.get(host)! - 1
+      if (left === 0) this.pendingPingsByHost.delete(host)
+      else this.pendingPingsByHost.set(host, left)
+    }
+    this.sendQuery({ method: 'ping' }, to, onEnd, now)
   }
 
   /**
@@ -303,7 +315,10 @@ export class DhtProtocolNode {
         returnedNodes.slice(0, MAX_NODES_TAKEN_PER_RESPONSE),
         candidate,
       ).filter(({ id }) => commonPrefixBits(id, this.id) < ID_BITS)
-      if (lookup.recordResponse(candidate, response.id, nodes, response.token ?? null) && search !== null)
+      if (
+        lookup.recordResponse(candidate, response.id, nodes, response.token ?? null, now) &&
+        search !== null
+      )
         this.reportNewPeers(running, search, candidate, response.peers ?? [])
     }
     if (this.runningLookups.has(running)) this.advanceLookup(running, now)

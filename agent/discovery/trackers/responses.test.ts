@@ -110,16 +110,26 @@ test('the announcing peer, which opentracker (git 110868e) lists, does not count
   assert.deepEqual([countPeers(PEER.port, 1), countPeers(PEER.port, 2), countPeers(7002, 1)], [0, 1, 1])
 })
 
-test('reads the IPv4 peers that bittorrent-tracker 11.2.3 returns over IPv6', () => {
-  const response = {
-    kind: 'announce',
-    transactionId: 1,
-    intervalSeconds: 60,
-    leechers: 0,
-    seeders: 4,
-    peers: Array(4).fill(PEER),
-  } as const
-  assert.deepEqual(decodeUdpResponse(encodeUdpResponse(response, 4), 6, true), response)
+test('tells IPv6 peers from the IPv4 peers that bittorrent-tracker 11.2.3 returns over IPv6', () => {
+  for (const [family, addresses] of [
+    [4, ['203.0.113.1', '45.0.0.1', '10.0.0.1', '127.0.0.1']],
+    [6, ['2001:db8::1', '::1', 'fd00::1', '200::1', '2a01::1', '5f00::1']],
+  ] as const)
+    for (let count = 0; count <= 50; count++) {
+      const peers = Array.from({ length: count }, (_, i) => ({
+        address: addresses[i % addresses.length]!,
+        port: 1,
+      }))
+      const response = {
+        kind: 'announce',
+        transactionId: 1,
+        intervalSeconds: 60,
+        leechers: 0,
+        seeders: 4,
+        peers,
+      } as const
+      assert.deepEqual(decodeUdpResponse(encodeUdpResponse(response, family), 6, true), response)
+    }
 })
 
 test('reads the scrape keys that bittorrent-tracker 11.2.3 encodes as UTF-8', () => {

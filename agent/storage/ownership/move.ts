@@ -38,6 +38,7 @@ import {
 } from './inspect.ts'
 import { copyVerifiedPiecesToNewPath, dropConflictsFromResumeData } from './place.ts'
 import {
+  deletePaddingFiles,
   isConfirmedTorrentData,
   type KeptFile,
   otherTorrentsByFile,
@@ -178,6 +179,8 @@ async function relocateFiles(
   const fileStats = [...(saved?.fileStats ?? [])]
   const unverifiedFiles = new Set(saved?.unverifiedFiles)
   const mover = new FileMover(data, inspection, steps)
+  const sources = [...ledger.files]
+  const leavesDirectory = steps.some(({ file, action }) => action === 'move' && sources[file]!.root !== root)
   try {
     for (const step of steps) {
       const { file, action } = step
@@ -190,7 +193,7 @@ async function relocateFiles(
       if (isTrusted) fileStats[file] = await statRegularFile(ledger.pathOf(file))
       if (copied && isFileComplete(data, inspection, file)) unverifiedFiles.add(file)
     }
-    await mover.syncAndRemoveEmptyDirs()
+    await mover.syncAndRemoveEmptyDirs(leavesDirectory ? sources : null)
   } finally {
     await recoverInterruptedTransfers(ledger)
     await ledger.writeSnapshotIfChanged()
@@ -443,10 +446,18 @@ class FileMover {
     return false
   }
 
-  /** Syncs the target directories to disk and removes the directories that the move has emptied. */
-  async syncAndRemoveEmptyDirs(): Promise<void> {
+  /**
+   * Syncs the target directories to disk and removes the directories that the move has emptied. `sources`
+   * has the old location of each file, or is null if the torrent stays in its directory.
+   */
+  async syncAndRemoveEmptyDirs(sources: readonly FileLocation[] | null): Promise<void> {
+    const { ledger } = this.filesContext
     for (const directory of this.directoriesToSync) await fsyncDirectory(directory)
-    await this.pathManager.removeEmptyDirectories(this.movedAwayLocations, this.filesContext.ledger.root)
+    const padding =
+      sources && this.filesLeftAtSource.length === 0
+        ? await deletePaddingFiles(ledger, this.pathManager, sources)
+        : []
+    await this.pathManager.removeEmptyDirectories(this.movedAwayLocations.concat(padding), ledger.root)
   }
 
   private async transferFileReportIfCopied(

@@ -1,8 +1,10 @@
 // What a torrent may do with a file when it gives the file up, by a move or by `remove --data`.
 
+import { readFile, unlink } from 'node:fs/promises'
 import type { KeptFile } from '../../../lib/wire/agent/control.ts'
-import type { FileState } from '../fs/file-state.ts'
-import { isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
+import { type FileState, statRegularFile } from '../fs/file-state.ts'
+import { type FileLocation, fullPath, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
+import type { TorrentPathManager } from '../guard/paths.ts'
 import type { TorrentUsingFile } from '../guard/registry.ts'
 import type { FileInspectionResult, TorrentFilesContext } from './inspect.ts'
 
@@ -53,4 +55,39 @@ export function passOwnershipToOtherTorrents(
     for (const directory of ledger.directories) newOwner.recordCreatedDirectory(directory)
   }
   return newOwners.map((newOwner) => newOwner.ledger)
+}
+
+/** The names that BEP 47 recommends for padding files, and BitComet's. */
+const PADDING_PATH = /[/\\](\.pad[/\\]\d+$|_____padding_file_)/
+
+/**
+ * Deletes the padding files that another client has stored, once all data files have left their directory.
+ * `locations` has one entry per file. A file with anything but zeros stays. Returns the vacated locations.
+ */
+export async function deletePaddingFiles(
+  { contents }: OwnershipLedger,
+  paths: TorrentPathManager,
+  locations: readonly FileLocation[],
+): Promise<FileLocation[]> {
+  const vacated: FileLocation[] = []
+  for (const [file, { padding }] of contents.files.entries()) {
+    const location = locations[file]!
+    if (!padding || !PADDING_PATH.test(location.path)) continue
+    const path = fullPath(location)
+    try {
+      const state = await statRegularFile(path)
+      const mustStay =
+        state === null ||
+        state.sizeBytes > contents.pieceLengthBytes ||
+        (await paths.pathContainsSymlink(location)) ||
+        !(await paths.isInAllowedDirectory(location)) ||
+        (await readFile(path)).some(Boolean)
+      if (mustStay) continue
+      await unlink(path)
+      vacated.push(location)
+    } catch {
+      // A padding file that cannot be read or deleted stays.
+    }
+  }
+  return vacated
 }

@@ -9,6 +9,7 @@ import { recoverInterruptedTransfers } from '../guard/transfer.ts'
 import { inspectTorrentFiles, type TorrentFilesContext } from './inspect.ts'
 import { type PrepareFilesOptions, preferredFilePaths } from './place.ts'
 import {
+  deletePaddingFiles,
   isConfirmedTorrentData,
   type KeptFile,
   otherTorrentsByFile,
@@ -87,7 +88,10 @@ export async function deleteFiles(
   }
   for (const newOwner of newOwners) await newOwner.writeSnapshotIfChanged()
   await deletePartsFile(ledger)
-  await paths.removeEmptyDirectories(vacated)
+  const isAllGone = deleted > 0 && kept.length === 0 && error === null
+  await paths.removeEmptyDirectories(
+    isAllGone ? vacated.concat(await deletePaddingFiles(ledger, paths, ledger.files)) : vacated,
+  )
   return { deleted, kept, error }
 }
 

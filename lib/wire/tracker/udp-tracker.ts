@@ -322,8 +322,7 @@ export function decodeUdpResponse(
         return { kind: 'error', transactionId, message: 'the tracker refused the torrent without a reason' }
       if (bytes.length < ANNOUNCE_RESPONSE_BYTES) return decodeFailure('too short')
       const list = bytes.subarray(ANNOUNCE_RESPONSE_BYTES)
-      // bittorrent-tracker 11 returns IPv4 peers over IPv6. Only some lengths reveal that.
-      if (lenient && list.length % 6 === 0 && list.length % 18 !== 0) family = 4
+      if (lenient && family === 6 && looksLikeIpv4Peers(list)) family = 4
       const peers = decodePeers(lenient ? trimPartialPeer(list, family) : list, family)
       if (peers === null) return decodeFailure('bad length')
       return {
@@ -352,4 +351,15 @@ export function decodeUdpResponse(
     default:
       return decodeFailure('bad action')
   }
+}
+
+/**
+ * True if a peer list that arrived over IPv6 holds IPv4 peers, as from bittorrent-tracker 11. Three of them
+ * are as long as one IPv6 peer, but most do not begin like an IPv6 address in use: ::/6, 2000::/3 or
+ * fc00::/6.
+ */
+function looksLikeIpv4Peers(list: Uint8Array): boolean {
+  if (list.length % 18 !== 0) return list.length % 6 === 0
+  const unassigned = list.filter((byte, at) => at % 18 === 0 && byte >= 4 && byte < 0xfc && byte >> 5 !== 1)
+  return 2 * unassigned.length >= list.length / 18
 }
