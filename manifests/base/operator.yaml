@@ -90,6 +90,7 @@ rules:
       - watch
       - create
       - patch
+      - delete
   - apiGroups:
       - ""
     resources:

@@ -78,6 +78,16 @@ export class ApiError extends Error {
   }
 }
 
+export type DeleteOptions = {
+  /** The deletion fails with 409 if the object has another UID or resource version. */
+  readonly uid?: string | undefined
+  readonly resourceVersion?: string | undefined
+  /** Sets a grace period of zero. */
+  readonly force?: boolean
+  /** Keeps the objects that this one owns. */
+  readonly orphan?: boolean
+}
+
 export interface KubernetesApi {
   /**
    * Returns the cached objects that have all the given labels. The cache may be stale. A null `namespace`
@@ -116,20 +126,13 @@ export interface KubernetesApi {
   ): Promise<KubeObject>
   /** Replaces the whole status. Fails with 409 if the object's resourceVersion has changed. */
   putStatus(object: KubeObject, status: object): Promise<KubeObject>
-  /**
-   * Deletes an object and ignores 404. A `uid` mismatch fails with 409. `force` sets a grace period of zero.
-   */
-  delete(
-    kind: WatchedKind,
-    namespace: string,
-    name: string,
-    options: { readonly uid?: string | undefined; readonly force?: boolean },
-  ): Promise<void>
+  /** Deletes an object and ignores 404. */
+  delete(kind: WatchedKind, namespace: string, name: string, options: DeleteOptions): Promise<void>
   /** Evicts a pod. Fails with 429 if a disruption budget forbids it. */
   evictPod(namespace: string, pod: string, uid: string): Promise<void>
   /**
-   * Returns the message of the latest FailedCreate Event of a StatefulSet or Job. Returns '' if there is
-   * none, if a creation has succeeded since, or if the Events cannot be read.
+   * Returns the message of the latest Event that says why a StatefulSet or Job gets no pod, or a claim no
+   * volume. Returns '' if there is none, if a creation has succeeded since, or if the Events cannot be read.
    */
   readCreationError(controller: KubeObject): Promise<string>
   /** Records an Event. Never rejects. */

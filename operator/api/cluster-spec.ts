@@ -94,36 +94,24 @@ const IMAGE_SCHEMA = v.object({
   ),
 })
 
-const STORAGE_SCHEMA = withCelRules(
-  v.object({
-    size: fieldWithCrdDefault(
-      byteQuantityAtLeast('spec.storage.size', '256Mi', '2Gi'),
-      '2Gi',
-      "Size of each replica's volume. It can be increased if the StorageClass allows volume expansion, " +
-        'but never decreased.',
-    ),
-    className: optionalField(
-      objectNameSchema('StorageClass'),
-      'StorageClass of the volumes. Immutable. Defaults to the default StorageClass.',
-    ),
-    retention: fieldWithCrdDefault(
-      v.picklist(['Retain', 'Delete']),
-      'Retain',
-      'Whether volumes are kept (Retain) or deleted (Delete) when the TrackerCluster is deleted or ' +
-        'scaled down.',
-    ),
-  }),
-  {
-    rule: 'quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0',
-    message: 'spec.storage.size cannot be decreased: volumes cannot shrink',
-    fieldPath: '.size',
-  },
-  {
-    rule: 'has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className == oldSelf.className)',
-    message: 'spec.storage.className is immutable: back up, and restore into a new cluster',
-    fieldPath: '.className',
-  },
-)
+const STORAGE_SCHEMA = v.object({
+  size: fieldWithCrdDefault(
+    byteQuantityAtLeast('spec.storage.size', '256Mi', '2Gi'),
+    '2Gi',
+    "Size of each replica's volume. It can be increased if the StorageClass allows volume expansion, " +
+      'but not decreased after the cluster has bootstrapped.',
+  ),
+  className: optionalField(
+    objectNameSchema('StorageClass'),
+    'StorageClass of new volumes. Bound volumes keep theirs. Defaults to the default StorageClass.',
+  ),
+  retention: fieldWithCrdDefault(
+    v.picklist(['Retain', 'Delete']),
+    'Retain',
+    'Whether volumes are kept (Retain) or deleted (Delete) when the TrackerCluster is deleted or ' +
+      'scaled down.',
+  ),
+})
 
 const serviceSchema = <Entries extends v.ObjectEntries>(name: 'udp' | 'http', entries: Entries) =>
   withCelRules(
@@ -420,7 +408,7 @@ const POD_SETTINGS_SCHEMA = withCelRules(
     ),
     affinity: optionalField(
       ANY_OBJECT_SCHEMA,
-      'Affinity rules for the pods. They replace the anti-affinity that the operator generates.',
+      'Affinity rules for the pods. A podAntiAffinity replaces the one that spreads replicas across nodes.',
     ),
     securityContext: optionalField(
       ANY_OBJECT_SCHEMA,

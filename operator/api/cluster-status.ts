@@ -57,6 +57,10 @@ const MEMBER_STATUS_SCHEMA = v.object({
     STRING_SCHEMA,
     'Time since which neither the operator nor the leader has heard from the member, in RFC 3339 format.',
   ),
+  skipped: optionalField(
+    BOOLEAN_SCHEMA,
+    'True if the replica is optional and has failed, so updates skip it.',
+  ),
   detail: optionalField(STRING_SCHEMA, 'Explanation of why the member is not healthy.'),
 })
 

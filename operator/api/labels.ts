@@ -51,6 +51,8 @@ export const POD_NAME_LABEL = 'statefulset.kubernetes.io/pod-name'
 export const DESIRED_STATE_HASH_ANNOTATION = 'skep.dev/desired'
 /** StatefulSet annotation with the replica count to restore after hibernation, which scales it to zero. */
 export const REPLICA_COUNT_ANNOTATION = 'skep.dev/size'
+/** Annotation that marks a claim as Skep's own, with the size and StorageClass that the spec requested. */
+export const REQUESTED_STORAGE_ANNOTATION = 'skep.dev/storage'
 /** Pod annotation with a hash of the replica's startup options. Changing it triggers a rolling update. */
 export const CONFIG_HASH_ANNOTATION = 'skep.dev/config'
 /** Pod annotation with the port that serves /metrics, if that is not the HTTP port. Prometheus reads it. */

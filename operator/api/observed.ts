@@ -92,6 +92,8 @@ export type ObservedBootstrapConfig = {
    * The cluster ID, or null before bootstrap. The ConfigMap keeps it in case the resource's status is lost.
    */
   readonly clusterID: string | null
+  /** The number of pods that the ConfigMap has options for. */
+  readonly replicas?: number
   /** Set if an operator of release 0.5 or earlier wrote the ConfigMap. */
   readonly isOfOldRelease?: true
 }
@@ -137,7 +139,8 @@ export type ObservedStatefulSet = {
    * generation.
    */
   readonly podTemplateRevision: string
-  readonly isTerminating: boolean
+  /** The skep.dev/storage annotation of the volume claim template. */
+  readonly storage: string | undefined
 }
 
 export type ObservedPod = {
@@ -177,6 +180,10 @@ export type ObservedVolumeClaim = {
   readonly requestedStorageBytes: number
   /** True if the claim has an owner reference to a TrackerCluster, so that it is deleted with the cluster. */
   readonly isOwnedByCluster: boolean
+  /** Set if Skep created the claim and it was never bound. `storage` is its skep.dev/storage annotation. */
+  readonly neverBound?: { readonly storage: string; readonly resourceVersion: string | undefined } | undefined
+  /** Why Kubernetes cannot bind the claim, if it has reported a reason. */
+  readonly bindingError?: string
 }
 
 export type ObservedService = {

@@ -141,6 +141,8 @@ export type ReconcileStep =
    */
   | { readonly kind: 'run-job'; readonly purpose: JobPurpose; readonly ordinal: number }
   | { readonly kind: 'delete-job'; readonly jobName: string }
+  /** Deletes the StatefulSet, but not its pods or claims. The next StatefulSet adopts the pods. */
+  | { readonly kind: 'orphan-pods'; readonly uid: string }
   /** Deletes a per-replica Service that is no longer desired. */
   | { readonly kind: 'delete-service'; readonly serviceName: string; readonly uid: string }
   /** Removes the skep.dev/recover annotation after a recovery, so that it cannot trigger another. */

@@ -59,6 +59,11 @@ const CLUSTER_SCHEMA = withCelRules(
     fieldPath: '.spec.memory',
   },
   {
+    rule: `!(${IS_BOOTSTRAPPED_CEL}) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0`,
+    message: 'spec.storage.size cannot be decreased: volumes cannot shrink',
+    fieldPath: '.spec.storage.size',
+  },
+  {
     rule: `!(${IS_BOOTSTRAPPED_CEL}) || (has(self.spec.restoreFrom) == has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))`,
     message: 'spec.restoreFrom is immutable after the cluster has bootstrapped',
     fieldPath: '.spec.restoreFrom',
@@ -385,7 +390,6 @@ export const CONDITION_TYPES = [
   'Stalled',
   'ClientIPPreserved',
   'ServicesReady',
-  'VotersSpread',
   'MulticastReady',
   'CertificatesReady',
 ] as const

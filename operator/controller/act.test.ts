@@ -7,6 +7,7 @@ import type { ReconcileStep } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { decideOwnedObjects } from '../plan/decisions.ts'
 import { readNetworkKeys } from '../resources/secret.ts'
+import { buildVolumeClaim } from '../resources/statefulset.ts'
 import { executeStep } from './act.ts'
 import {
   createDemoCluster,
@@ -180,4 +181,30 @@ test('objects owned by an earlier TrackerCluster of the same name are treated as
   )
   assert.deepEqual([seen.bootstrapConfig, seen.networkKey, seen.statefulSet], [null, null, null])
   assert.ok(seen.driftedObjects.every((d) => d.isMissing))
+})
+
+test('only a claim that Skep created and that was never bound is replaced, unless it is bound meanwhile', async () => {
+  const w = createTestContext()
+  createDemoCluster(w)
+  const create = (ordinal: number, spec: object, metadata = {}) => {
+    const claim = buildVolumeClaim(
+      'demo',
+      { name: `data-demo-${ordinal}`, namespace: 'ns', ...metadata },
+      { size: '1Gi' },
+    )
+    return w.apiServer.create({ ...claim, spec: { ...claim.spec, ...spec } })
+  }
+  const unused = create(0, {})
+  create(1, { volumeName: 'pv' })
+  create(2, { dataSourceRef: { kind: 'VolumeSnapshot' } })
+  create(3, {}, { annotations: {} })
+  const deletion = observeAndExecuteStep(w, ({ volumeClaims }) => {
+    assert.deepEqual(
+      volumeClaims.map((c) => c.neverBound !== undefined),
+      [true, false, false, false],
+    )
+    w.apiServer.updateObject(unused, { spec: { volumeName: 'pv' } })
+    return { kind: 'delete-claim', claimName: 'data-demo-0', uid: unused.metadata.uid! }
+  })
+  await assert.rejects(deletion, /has changed/)
 })

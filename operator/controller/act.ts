@@ -7,13 +7,14 @@ import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import {
   ApiError,
   type ControlApiAddress,
+  type DeleteOptions,
   HTTP_CONFLICT,
   type KubeObject,
   type MembershipRequestOutcome,
   type WatchedKind,
 } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
-import { CLUSTER_FINALIZER, ownerReferencesTo, shardNumberOf, standardLabels } from '../api/labels.ts'
+import { CLUSTER_FINALIZER, ownerReferencesTo, shardNumberOf } from '../api/labels.ts'
 import { configMapName, jobName, replicaClaimName } from '../api/names.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
@@ -23,7 +24,7 @@ import { type BackupToRestore, buildReplicaVolumeJob } from '../resources/jobs.t
 import { buildDesiredObjects, withHashAnnotation } from '../resources/objects.ts'
 import { buildNetworkKeySecret, readNetworkKeys } from '../resources/secret.ts'
 import { buildShardCluster, shardSpecOf } from '../resources/shard.ts'
-import { buildVolumeClaimSpec } from '../resources/statefulset.ts'
+import { buildVolumeClaim } from '../resources/statefulset.ts'
 import { clusterState, type ReconcileContext } from './context.ts'
 import { controlApiAddressOf, existingStateToPreserve } from './observe.ts'
 
@@ -93,6 +94,11 @@ export const executeStep = async (
     case 'delete-service':
       await writer.deleteObject('Service', step.serviceName, step.uid)
       break
+    case 'orphan-pods':
+      await writer.deleteObject('StatefulSet', observed.trackerCluster.metadata.name, step.uid, {
+        orphan: true,
+      })
+      break
     case 'delete-job':
       await writer.deleteObject('Job', step.jobName)
       break
@@ -111,7 +117,7 @@ type Writer = {
   readonly trackerCluster: TrackerCluster
   apply(object: KubeObject): Promise<KubeObject>
   patchClusterMetadata(metadata: Readonly<Record<string, unknown>>): Promise<TrackerCluster>
-  deleteObject(kind: WatchedKind, name: string, uid?: string, force?: boolean): Promise<void>
+  deleteObject(kind: WatchedKind, name: string, uid?: string, options?: DeleteOptions): Promise<void>
 }
 
 const createWriter = (context: ReconcileContext, trackerCluster: TrackerCluster): Writer => {
@@ -135,8 +141,8 @@ const createWriter = (context: ReconcileContext, trackerCluster: TrackerCluster)
       recentWrites.recordWrite({ ...done, kind: 'TrackerCluster' }, context.nowMs())
       return done as unknown as TrackerCluster
     },
-    async deleteObject(kind, what, uid, force = false) {
-      await api.delete(kind, namespace, what, { force, uid })
+    async deleteObject(kind, what, uid, options) {
+      await api.delete(kind, namespace, what, { ...options, uid })
       if (uid !== undefined) recentWrites.recordDelete(kind, namespace, what, uid, context.nowMs())
     },
   }
@@ -227,10 +233,11 @@ const evictOrDeletePod = async (
   step: StepOfKind<'delete-pod'>,
 ): Promise<void> => {
   const { namespace } = writer.trackerCluster.metadata
-  const ready = observed.pods.find((p) => p.uid === step.uid)?.isReady === true
-  // Evict a ready pod so that the disruption budget applies, since a node drain may be in progress. Delete an
-  // unready pod directly: the budget would block its eviction for as long as it is broken.
-  if (step.cause === 'rollout' && ready) {
+  const ready = observed.pods.filter((p) => p.isReady && !p.isTerminating)
+  // Evict the pod so that the disruption budget applies, since a node drain may be in progress. While this
+  // pod or an optional replica is unready, the budget blocks every eviction, including those of a drain.
+  const isBudgetFree = ready.length >= (observed.statefulSet?.replicas ?? 0)
+  if (step.cause === 'rollout' && isBudgetFree && ready.some((p) => p.uid === step.uid)) {
     await writer.context.api.evictPod(namespace, step.podName, step.uid)
     clusterState(writer.context, writer.trackerCluster).recentWrites.recordDelete(
       'Pod',
@@ -239,7 +246,7 @@ const evictOrDeletePod = async (
       step.uid,
       writer.context.nowMs(),
     )
-  } else await writer.deleteObject('Pod', step.podName, step.uid, step.force)
+  } else await writer.deleteObject('Pod', step.podName, step.uid, { force: step.force })
 }
 
 const setClaimOwner = async (
@@ -275,15 +282,8 @@ const expandVolumeClaim = async (writer: Writer, step: StepOfKind<'grow-claim'>)
       `PersistentVolumeClaim ${step.claimName} was deleted or recreated (expected UID ${step.uid})`,
     )
   const { storageClassName: className } = existing.spec as { storageClassName?: string }
-  await writer.apply({
-    apiVersion: 'v1',
-    kind: 'PersistentVolumeClaim',
-    metadata: { name: step.claimName, namespace, uid: step.uid, labels: standardLabels(name, 'replica') },
-    spec: buildVolumeClaimSpec({
-      size: step.storageSize,
-      className,
-    }) as Record<string, unknown>,
-  })
+  const metadata = { name: step.claimName, namespace, uid: step.uid }
+  await writer.apply(buildVolumeClaim(name, metadata, { size: step.storageSize, className }))
 }
 
 /**
@@ -296,10 +296,13 @@ const deleteClaimAndFinishedJobs = async (
   claim: string,
   uid: string,
 ): Promise<void> => {
-  const ordinal = observed.volumeClaims.find((c) => c.name === claim)?.ordinal
+  const { ordinal, neverBound } = observed.volumeClaims.find((c) => c.name === claim) ?? {}
   for (const ended of observed.jobs.filter((j) => j.ordinal === ordinal && j.state !== 'running'))
     await writer.deleteObject('Job', ended.name)
-  await writer.deleteObject('PersistentVolumeClaim', claim, uid)
+  // The deletion fails if the claim was bound after it was observed.
+  await writer.deleteObject('PersistentVolumeClaim', claim, uid, {
+    resourceVersion: neverBound?.resourceVersion,
+  })
 }
 
 const deleteLostMemberClaimAndPod = async (
@@ -311,7 +314,7 @@ const deleteLostMemberClaimAndPod = async (
   // Kubernetes removes the claim once the old pod is gone.
   if (step.claimUid !== null)
     await deleteClaimAndFinishedJobs(writer, observed, step.claimName, step.claimUid)
-  if (step.podUid !== null) await writer.deleteObject('Pod', step.podName, step.podUid, true)
+  if (step.podUid !== null) await writer.deleteObject('Pod', step.podName, step.podUid, { force: true })
 }
 
 const sendControlApiRequest = async (
@@ -424,12 +427,7 @@ const createJobIfMissing = async (
     // restore, and then adopts the claim by name.
     const claim = replicaClaimName(name, ordinal)
     if ((await context.api.getFromServer('PersistentVolumeClaim', namespace, claim)) === null)
-      await writer.apply({
-        apiVersion: 'v1',
-        kind: 'PersistentVolumeClaim',
-        metadata: { name: claim, namespace, labels: standardLabels(name, 'replica') },
-        spec: buildVolumeClaimSpec(s.storage) as Record<string, unknown>,
-      })
+      await writer.apply(buildVolumeClaim(name, { name: claim, namespace }, s.storage))
   }
   await writer.apply(buildReplicaVolumeJob(trackerCluster, s, purpose, ordinal, source))
 }

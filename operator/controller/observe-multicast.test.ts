@@ -36,7 +36,7 @@ const OBSERVED_STATEFUL_SET = {
   replicas: 3,
   replicasWhenNotHibernated: 3,
   podTemplateRevision: 'r',
-  isTerminating: false,
+  storage: undefined,
 } as const
 
 const observeMulticastFor = async (

@@ -8,6 +8,7 @@ import {
   POD_NAME_LABEL,
   REPLICA_COUNT_ANNOTATION,
   REPLICA_ORDINAL_LABEL,
+  REQUESTED_STORAGE_ANNOTATION,
 } from '../api/labels.ts'
 import { parseOrdinalSuffix } from '../api/names.ts'
 import type {
@@ -22,6 +23,7 @@ import type {
 import { parseByteQuantity, parseTimestampMs } from '../api/units.ts'
 import { parseTlsModeFromArgs } from '../resources/certificates.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
+import { claimTemplateOf } from '../resources/statefulset.ts'
 
 type KubeCondition = {
   readonly type: string
@@ -52,7 +54,7 @@ export const toObservedStatefulSet = (object: KubeObject): ObservedStatefulSet =
     clientTlsMode: parseTlsModeFromArgs(containers.find((c) => c.name === 'tracker')?.args ?? []),
     podTemplateRevision:
       status?.observedGeneration === object.metadata.generation ? (status?.updateRevision ?? '') : '',
-    isTerminating: object.metadata.deletionTimestamp !== undefined,
+    storage: claimTemplateOf(object)?.metadata.annotations?.[REQUESTED_STORAGE_ANNOTATION],
   }
 }
 
@@ -129,6 +131,10 @@ export const toObservedVolumeClaim = (
   const ordinal = parseOrdinalSuffix(`data-${cluster.name}`, object.metadata.name)
   if (ordinal === null) return null
   const spec = object.spec as { resources?: { requests?: { storage?: string } } } | undefined
+  const { annotations, resourceVersion } = object.metadata
+  const storage = annotations?.[REQUESTED_STORAGE_ANNOTATION]
+  // Binding sets `volumeName` for good. A claim with a data source is a copy that a backup tool restores.
+  const mayHoldData = storage === undefined || object.spec?.volumeName || object.spec?.dataSourceRef
   return {
     name: object.metadata.name,
     ordinal,
@@ -140,6 +146,7 @@ export const toObservedVolumeClaim = (
       object.metadata.deletionTimestamp !== undefined || (owner !== undefined && owner.uid !== cluster.uid),
     requestedStorageBytes: parseByteQuantity(spec?.resources?.requests?.storage ?? '') ?? 0,
     isOwnedByCluster: owner?.uid === cluster.uid,
+    neverBound: mayHoldData ? undefined : { storage, resourceVersion },
   }
 }
 

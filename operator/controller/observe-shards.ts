@@ -46,9 +46,9 @@ export const observeSharding = async (
   const isSharded = desiredCount > 1 || shards.length > 0 || (leader?.report?.shard?.shardCount ?? 1) > 1
   if (!isSharded || shardNumberOf(root) !== 0) return {}
   const replicaKeyIds = shards.flatMap(({ cluster }) => {
-    const reports = [...clusterState(context, cluster).lastReports.values()]
-    const length = Math.max(reports.length, cluster.status?.desiredReplicas ?? 1)
-    return Array.from({ length }, (_, i) => reports[i]?.statusReport?.networkKeyIds ?? [])
+    const { lastReports } = clusterState(context, cluster)
+    const members = cluster.status?.members?.filter((m) => !(m.skipped && m.unreachableSince))
+    return members?.map((m) => lastReports.get(m.name)?.statusReport?.networkKeyIds ?? []) ?? [[]]
   })
   const labels = { [SHARD_OF_LABEL]: root.metadata.name, [SHARD_REMOVED_LABEL]: 'true' }
   const stoppedShardIds = context.api

@@ -15,6 +15,7 @@ import type {
   ObservedNetworkKey,
   ObservedPod,
   ObservedReplicaStatus,
+  ObservedVolumeClaim,
   OwnedObjectKind,
 } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
@@ -25,7 +26,7 @@ import { readBootstrapConfig } from '../resources/config.ts'
 import { firstDriftedFieldPath } from '../resources/drift.ts'
 import { buildDesiredObjects, type SecretGenerators, type StateToPreserve } from '../resources/objects.ts'
 import { readNetworkKeys } from '../resources/secret.ts'
-import { volumeSizeAndClassOf } from '../resources/statefulset.ts'
+import { claimTemplateOf } from '../resources/statefulset.ts'
 import { type ClusterReconcileState, clusterState, type ReconcileContext } from './context.ts'
 import { observeMulticast } from './observe-multicast.ts'
 import {
@@ -70,16 +71,13 @@ export const observeCluster = async (
     trackerCluster,
     // Check whether the watch caches are stale before querying the replicas. The caches may catch up during
     // the queries, but the objects already read from them would still be stale.
-    staleCacheReason: staleCacheReason(context, state),
+    staleCacheReason: staleCacheReason(context, trackerCluster, state),
     lastStepError: state.lastStepError,
     bootstrapConfig: config === null ? null : readBootstrapConfig(config),
     networkKey,
     certificate,
     statefulSet: observedSet,
     pods: observedPods,
-    volumeClaims: api
-      .listCached('PersistentVolumeClaim', namespace, replicas)
-      .flatMap((c) => toObservedVolumeClaim(trackerCluster.metadata, c) ?? []),
     services: (['udp', 'http'] as const).flatMap((part) =>
       api.listCached('Service', namespace, selectorLabels(name, part)).map((s) => toObservedService(s, part)),
     ),
@@ -93,13 +91,15 @@ export const observeCluster = async (
       .listCached('Job', namespace, selectorLabels(name, 'job'))
       .flatMap((j) => toObservedJob(j) ?? []),
   }
-  const [members, multicast, podCreationError] = await Promise.all([
+  const [volumeClaims, members, multicast, podCreationError] = await Promise.all([
+    observeVolumeClaims(api, trackerCluster),
     fetchAllReplicaStatuses(context, trackerCluster, pods, observedPods, state),
     observeMulticast(context, trackerCluster, observedSet, placed),
     readPodCreationError(api, trackerCluster, pods.length < (observedSet?.replicas ?? 0) ? set : null),
   ])
   const seen: ObservedInputs = {
     ...read,
+    volumeClaims,
     members,
     multicast,
     ...(await observeSharding(context, requested, shards, members, placed)),
@@ -109,6 +109,20 @@ export const observeCluster = async (
   }
   return { ...seen, driftedObjects: findDriftedObjects(context, trackerCluster, decideOwnedObjects(seen)) }
 }
+
+const observeVolumeClaims = (
+  api: KubernetesApi,
+  { metadata }: TrackerCluster,
+): Promise<ObservedVolumeClaim[]> =>
+  Promise.all(
+    api
+      .listCached('PersistentVolumeClaim', metadata.namespace, selectorLabels(metadata.name, 'replica'))
+      .flatMap((object) => {
+        const claim = toObservedVolumeClaim(metadata, object)
+        if (claim?.phase !== 'Pending') return claim ?? []
+        return api.readCreationError(object).then((bindingError) => ({ ...claim, bindingError }))
+      }),
+  )
 
 const udpEndpointSlicesOf = (api: KubernetesApi, { metadata }: TrackerCluster): readonly KubeObject[] =>
   api.listCached('EndpointSlice', metadata.namespace, {
@@ -127,7 +141,17 @@ const readPodCreationError = async (
   return controller === null ? '' : await api.readCreationError(controller)
 }
 
-const staleCacheReason = (context: ReconcileContext, state: ClusterReconcileState): string | null => {
+const staleCacheReason = (
+  context: ReconcileContext,
+  { metadata }: TrackerCluster,
+  state: ClusterReconcileState,
+): string | null => {
+  if (
+    context.api
+      .getCached('StatefulSet', metadata.namespace, metadata.name)
+      ?.metadata.finalizers?.includes('orphan')
+  )
+    return 'StatefulSet (Kubernetes is releasing its pods)'
   const stalled = context.api.kindWithStalledWatch()
   if (stalled !== null) return `${stalled} (its watch is stalled)`
   return state.recentWrites.nameOfStaleCachedObject(context.api, context.nowMs())
@@ -176,7 +200,7 @@ export const existingStateToPreserve = (api: KubernetesApi, resource: TrackerClu
   const secret = getOwnedObject(api, resource, 'Secret', networkKeySecretName(name))
   const tlsSecret = getOwnedObject(api, resource, 'Secret', certificateSecretName(name))
   return {
-    volumeClaimTemplate: set === null ? null : volumeSizeAndClassOf(set),
+    volumeClaimTemplate: claimTemplateOf(set),
     networkKeys:
       secret === null ? null : readNetworkKeys(secret, withSpecDefaults(resource.spec).networkKey.key),
     certificate: tlsSecret && readCaFromSecret(tlsSecret),

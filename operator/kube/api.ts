@@ -151,13 +151,13 @@ const createApiWriteMethods = (
       const path = `${apiPathOf(kind as WatchedKind, namespace!, name, 'status')}?fieldValidation=Strict`
       return write('PUT', path, object)
     },
-    delete: (kind, namespace, name, { uid, force = false }) =>
+    delete: (kind, namespace, name, { uid, resourceVersion, force, orphan }) =>
       ignoreNotFound(
         write('DELETE', apiPathOf(kind, namespace, name), {
           apiVersion: 'v1',
           kind: 'DeleteOptions',
-          propagationPolicy: 'Background',
-          ...(uid === undefined ? {} : { preconditions: { uid } }),
+          propagationPolicy: orphan ? 'Orphan' : 'Background',
+          ...(uid === undefined ? {} : { preconditions: { uid, resourceVersion } }),
           ...(force ? { gracePeriodSeconds: 0 } : {}),
         }),
       ),

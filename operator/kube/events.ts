@@ -132,11 +132,14 @@ export async function readCreationError(
   const list = await kube.request({ method: 'GET', path }).catch(() => ({ items: [] }))
   const timeMsOf = (event: CreationEvent): number =>
     Date.parse(event.series?.lastObservedTime ?? event.deprecatedLastTimestamp ?? event.eventTime ?? '')
-  const latest = (reason: string): CreationEvent | undefined =>
+  const latest = (reason: RegExp): CreationEvent | undefined =>
     (list as { items: CreationEvent[] }).items
-      .filter((event) => event.reason === reason)
+      .filter((event) => reason.test(event.reason ?? ''))
       .sort((a, b) => timeMsOf(b) - timeMsOf(a))[0]
-  const [failed, succeeded] = [latest('FailedCreate'), latest('SuccessfulCreate')]
+  const [failed, succeeded] = [
+    latest(/^(FailedCreate|FailedBinding|ProvisioningFailed)$/),
+    latest(/^SuccessfulCreate$/),
+  ]
   if (failed === undefined || (succeeded !== undefined && timeMsOf(succeeded) > timeMsOf(failed))) return ''
   return failed.note ?? ''
 }

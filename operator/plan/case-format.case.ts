@@ -7,6 +7,7 @@
 //   raft     0:voter,leader 1:voter 2:learner,lag=900  the leader's member list; omit for no leader
 //   reports  1:joining 2:removed 0:cluster=other       overrides for the replicas' reports
 //   claims   0 1:unowned 2:deleting                    default: one per pod, owned as the spec requires
+//            3:pending,neverbound(STORAGE),error(why)  made by Skep, for the spec's storage by default
 //   sts      replicas=3 size=3 revision=new            default: one replica per pod; none: no StatefulSet
 //   status   clusterID=none voters=5 new               default: formed cluster c1, voters as in raft
 //   config   join | create | none
@@ -41,6 +42,7 @@ import type { OwnedObjectDecisions, ReconcilePlan, ReconcileStep } from '../api/
 import type { MemberStatusEntry, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from '../api/types.ts'
 import { formatRfc3339, parseDurationToMs } from '../api/units.ts'
 import { requiredCertificate } from '../resources/certificates.ts'
+import { describeStorage } from '../resources/statefulset.ts'
 
 const TEST_CLUSTER_NAME = 't'
 const TEST_NAMESPACE = 'n'
@@ -402,9 +404,12 @@ const parseStatefulSetLine = (
     hasMulticastSidecar: of('multicast') !== undefined,
     clientTlsMode: (of('tls') ?? 'off') as TlsMode,
     podTemplateRevision: revision === 'unknown' ? '' : revision,
-    isTerminating: false,
+    storage: of('storage') ?? requestedStorageOf(lines),
   }
 }
+
+const requestedStorageOf = (lines: CaseLinesByKeyword): string =>
+  describeStorage(withSpecDefaults(parseSpecLine(lines.get('spec') ?? '')).storage)
 
 const parseVolumeClaimsLine = (
   lines: CaseLinesByKeyword,
@@ -422,6 +427,13 @@ const parseVolumeClaimsLine = (
     phase: flags.some((w: KeyValueToken) => w.key === 'pending') ? 'Pending' : 'Bound',
     isTerminating: flags.some((w: KeyValueToken) => w.key === 'deleting'),
     requestedStorageBytes: 2 ** 31,
+    neverBound: flags
+      .filter((w: KeyValueToken) => w.key === 'neverbound')
+      .map((w: KeyValueToken) => ({
+        storage: w.value || requestedStorageOf(lines),
+        resourceVersion: '1',
+      }))[0],
+    bindingError: flags.find((w: KeyValueToken) => w.key === 'error')?.value ?? '',
     isOwnedByCluster:
       flags.some((w: KeyValueToken) => w.key === 'owned') ||
       (ownsClaims && !flags.some((w: KeyValueToken) => w.key === 'unowned')),
@@ -500,8 +512,11 @@ export const formatPlan = (p: ReconcilePlan, withEvents: boolean): string => {
     `step     ${formatStep(p.step)}`,
     `reason   ${p.reason}: ${p.message}`,
     ...p.conditions
-      .filter((c) => c.status !== normalStatus[c.type] && !/^(Progressing|Reconciling)$/.test(c.type))
-      .filter((c) => c.type !== 'VotersSpread' || c.status === 'False')
+      .filter(
+        (c) =>
+          (c.status !== normalStatus[c.type] || c.reason === 'SharedNode') &&
+          !/^(Progressing|Reconciling)$/.test(c.type),
+      )
       .map((c) => `status   ${c.type}=${c.status} ${c.reason} "${c.message}"`),
     ...(p.status.recovery === undefined ? [] : [`recovery ${p.status.recovery.phase}`]),
     ...(withEvents ? p.events.map((e) => `event    ${e.type} ${e.reason}`) : []),

@@ -9,16 +9,19 @@ import { type ConditionState, conditionState } from '../api/types.ts'
 import { formatRfc3339, majorityOf, parseTimestampMs } from '../api/units.ts'
 import { externalAnnounceUrls } from './announce-urls.ts'
 import { certificatesReadyCondition } from './certificates.ts'
-import { servicesReadyCondition, votersSpreadCondition } from './infrastructure.ts'
+import { servicesReadyCondition } from './infrastructure.ts'
 import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters, countReachableVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
 import { worstConditionOfShards } from './shards/status.ts'
 import {
   countReadyPods,
+  isUnavailableOptionalReplica,
   joinNames,
+  largestGroupOnOneNode,
   memberOfPod,
   needsSurgePod,
+  nodeOf,
   type PlannerDecision,
   type PlannerView,
   podNameOf,
@@ -48,7 +51,6 @@ export const computeClusterConditions = (
   settled: boolean,
   repeated: number,
 ): Condition[] => {
-  const spread = votersSpreadCondition(v)
   const all: Record<ConditionType, ConditionState | null> = {
     Ready: readyCondition(v),
     Progressing: settled
@@ -71,7 +73,6 @@ export const computeClusterConditions = (
     Stalled: stalledCondition(v, decision, settled, repeated),
     ClientIPPreserved: clientIPPreservedCondition(v),
     ServicesReady: servicesReadyCondition(v),
-    VotersSpread: spread && worstConditionOfShards(v, 'VotersSpread', spread),
     MulticastReady: multicastReadyCondition(v),
     CertificatesReady: certificatesReadyCondition(v),
   }
@@ -120,7 +121,8 @@ const readyCondition = (v: PlannerView): ConditionState => {
       isQuorumLost(v) ? 'QuorumLost' : formed ? 'NoLeader' : 'Forming',
       'the cluster has no leader, so new peers cannot be stored',
     )
-  if (!formed && (readyCount < v.desiredScale.replicas || votersOf(v).length < v.desiredVoterCount))
+  const skipped = memberStatusEntriesOf(v).filter((m) => m.skipped).length
+  if (!formed && (readyCount + skipped < v.desiredScale.replicas || votersOf(v).length < v.desiredVoterCount))
     return conditionState(
       'False',
       'Forming',
@@ -167,7 +169,7 @@ const degradedCondition = (v: PlannerView, decision: PlannerDecision): Condition
     return conditionState(
       'True',
       why === null ? 'MemberLost' : 'PodCannotStart',
-      `${podNameOf(v, ordinal)} has been unreachable since ${formatRfc3339(since)}${why === null ? '' : `; ${why}`}`,
+      `${podAndNodeOf(v, ordinal)} has been unreachable since ${formatRfc3339(since)}${why === null ? '' : `; ${why}`}`,
     )
   }
   const partitioned = v.raftMembers.find(
@@ -183,6 +185,8 @@ const degradedCondition = (v: PlannerView, decision: PlannerDecision): Condition
       'MemberPartitioned',
       `${partitioned.name} is reachable from the operator, but not from the leader (${v.leader!.podName})`,
     )
+  // The first claim of a restore has no replica pod yet.
+  if (v.claims.get(0)?.bindingError) return conditionState('True', 'PodCannotStart', whyPodCannotStart(v, 0)!)
   for (const ordinal of v.pods.keys()) {
     const why = whyPodCannotStart(v, ordinal)
     if (
@@ -229,14 +233,24 @@ const nameOfFirstMatchingReplica = (
   fits: (r: ReplicaStatusReport) => boolean,
 ): string | undefined => [...v.reports.values()].find(fits)?.name
 
+const podAndNodeOf = (v: PlannerView, ordinal: number): string =>
+  `${podNameOf(v, ordinal)}${nodeOf(v, ordinal) && ` on ${nodeOf(v, ordinal)}`}`
+
 const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
   if (v.pods.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
+  const unreachable = [...v.unreachableSinceMs.keys()].map((i) => podAndNodeOf(v, i)).join(', ')
   if (v.leader === null)
     return isQuorumLost(v)
-      ? conditionState('True', 'QuorumLost', 'a majority of the voters is unreachable')
+      ? conditionState(
+          'True',
+          'QuorumLost',
+          `a majority of the voters is lost${unreachable && `; unreachable: ${unreachable}`}`,
+        )
       : conditionState('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
   const all = votersOf(v)
-  const silent = all.filter((m) => !m.isReachableFromLeader)
+  const silent = all
+    .filter((m) => !m.isReachableFromLeader)
+    .map((m) => (m.podOrdinal === null ? m.name : podAndNodeOf(v, m.podOrdinal)))
   const more = tolerableVoterFailures(all)
   if (all.length === 1)
     return v.desiredVoterCount === 1
@@ -254,12 +268,22 @@ const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
     return conditionState(
       'True',
       'NoFaultTolerance',
-      `${silent.length === 0 ? formatCount(all.length, 'voter') : `${joinNames(silent)} unreachable`}: one more failure loses quorum`,
+      `${silent.length === 0 ? formatCount(all.length, 'voter') : `${silent.join(', ')} unreachable`}: one more failure loses quorum`,
+    )
+  const shared = largestGroupOnOneNode(
+    v,
+    all.filter((m) => m.isReachableFromLeader),
+  )
+  if (shared.length > more)
+    return conditionState(
+      v.spec.topologySpread.nodes === 'Off' ? 'False' : 'True',
+      'SharedNode',
+      `${joinNames(shared)} run on ${nodeOf(v, shared[0]!.podOrdinal)}: losing that node loses quorum; see docs/kubernetes/runbooks.md#skepquorumatrisk`,
     )
   return conditionState(
     'False',
     'FaultTolerant',
-    `the cluster tolerates the loss of ${formatCount(more, 'voter')}`,
+    `the cluster tolerates the loss of ${formatCount(more, 'voter')}, or of any one node`,
   )
 }
 
@@ -440,6 +464,7 @@ const memberStatusEntryOf = (v: PlannerView, ordinal: number): MemberStatusEntry
     ...(version === undefined ? {} : { version }),
     ...(pod?.nodeName ? { node: pod.nodeName } : {}),
     ...(silent === undefined ? {} : { unreachableSince: formatRfc3339(silent) }),
+    ...(isUnavailableOptionalReplica(v, ordinal) ? { skipped: true } : {}),
     ...(detail === '' ? {} : { detail }),
   }
 }

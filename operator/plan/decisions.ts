@@ -28,7 +28,9 @@ export const recordedClusterId = (observed: ObservedInputs): string | null => {
 export const decideOwnedObjects = (observed: ObservedInputs): OwnedObjectDecisions => {
   const { statefulSet, volumeClaims } = observed
   const highest = Math.max(-1, ...volumeClaims.map((c) => c.ordinal))
-  const replicasWhenNotHibernated = statefulSet?.replicasWhenNotHibernated ?? Math.max(1, highest + 1)
+  // Retained claims may belong to removed replicas, so the ConfigMap is the better record of the size.
+  const replicasWhenNotHibernated =
+    statefulSet?.replicasWhenNotHibernated ?? (observed.bootstrapConfig?.replicas || Math.max(1, highest + 1))
   return {
     bootstrapMode: chooseBootstrapMode(observed),
     clusterID: recordedClusterId(observed),
@@ -68,7 +70,8 @@ const chooseBootstrapMode = (observed: ObservedInputs): BootstrapMode => {
   if (recordedClusterId(observed) !== null) return 'join'
   if (observed.bootstrapConfig !== null) return observed.bootstrapConfig.bootstrapMode
   if (observed.trackerCluster.spec.restoreFrom !== undefined) return 'join'
-  return observed.volumeClaims.length > 0 || observed.statefulSet !== null ? 'join' : 'create'
+  const mayHoldData = observed.volumeClaims.some((c) => c.ordinal > 0 || c.neverBound === undefined)
+  return mayHoldData || observed.statefulSet !== null ? 'join' : 'create'
 }
 
 /** True unless a backup still has to be restored to the volume of pod 0. */

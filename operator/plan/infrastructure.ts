@@ -1,9 +1,8 @@
-// Computes the conditions on a cluster's Services and nodes. They are separate from Degraded, because a
-// cluster without a load balancer or on a single node can be what its user wants.
+// Computes the condition on a cluster's Services. It is separate from Degraded, because a cluster without a
+// load balancer can be what its user wants.
 
 import { type ConditionState, conditionState } from '../api/types.ts'
-import { majorityOf } from '../api/units.ts'
-import { joinNames, type PlannerView, votersOf } from './view.ts'
+import { joinNames, type PlannerView } from './view.ts'
 
 /** Time that Kubernetes gets to add a ready pod to its Service. */
 const ENDPOINT_GRACE_MS = 30_000
@@ -39,24 +38,4 @@ export const servicesReadyCondition = (v: PlannerView): ConditionState | null =>
         'replicas are ready, but the UDP Service has no ready endpoint. Check its EndpointSlices',
       )
     : conditionState('Unknown', 'WaitingForReplicas', 'the UDP Service has no ready endpoint yet')
-}
-
-/**
- * Returns the VotersSpread condition: the quorum survives the loss of any one node. Returns null if the spec
- * turns spreading off or has too few voters for that.
- */
-export const votersSpreadCondition = (v: PlannerView): ConditionState | null => {
-  if (v.spec.topologySpread.nodes === 'Off' || v.desiredVoterCount < 3) return null
-  const voters = votersOf(v)
-  const byNode = Map.groupBy(voters, ({ podOrdinal }) => v.pods.get(podOrdinal ?? -1)?.nodeName ?? '')
-  if (voters.length < v.desiredVoterCount || byNode.has(''))
-    return conditionState('Unknown', 'WaitingForReplicas', 'the node of a voter is not known')
-  for (const [node, members] of byNode)
-    if (voters.length - members.length < majorityOf(voters.length))
-      return conditionState(
-        'False',
-        'SharedNode',
-        `${joinNames(members)} run on ${node}: losing that node loses quorum. Add nodes, and set spec.topologySpread.nodes to Required`,
-      )
-  return conditionState('True', 'Spread', 'a majority of the voters remains if any one node fails')
 }

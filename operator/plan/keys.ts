@@ -1,11 +1,11 @@
 // Checks that the network key exists, and rotates it without downtime. No replica ever uses a key that
 // another does not accept: the new key is distributed everywhere before it is used, and the old key is kept
-// until no replica uses it. Only operator-generated keys are rotated. Users rotate their own Secrets in the
-// same three phases.
+// until no replica uses it. An unreachable optional replica loads the keys when it returns. Only
+// operator-generated keys are rotated. Users rotate their own Secrets in the same three phases.
 
 import { USER_ACTION_ANNOTATIONS } from '../api/labels.ts'
 import { networkKeySecretName } from '../api/names.ts'
-import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
+import { isUnavailableOptionalReplica, type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
 
 export const waitIfNetworkKeyMissing = (v: PlannerView): PlannerDecision | null => {
   const { secretName, key } = v.spec.networkKey
@@ -66,7 +66,7 @@ const keysMatchOnAllReplicas = (v: PlannerView, fits: (known: readonly string[])
   if (n === 0) return false
   for (let i = 0; i < n; i++) {
     const report = v.reports.get(i)
-    if (report === undefined || !fits(report.networkKeyIds)) return false
+    if (!(report ? fits(report.networkKeyIds) : isUnavailableOptionalReplica(v, i))) return false
   }
   return v.observed.sharding?.replicaKeyIds.every(fits) ?? true
 }

@@ -37,7 +37,8 @@ export const planClusterDeletion = (v: PlannerView): PlannerDecision | null => {
 const planVolumePurge = (v: PlannerView): PlannerDecision | null => {
   if (!v.spec.purgeOnDelete) return null
   // Skip terminating claims: their volumes are already purged, and their purge Jobs were deleted with them.
-  const left = [...v.claims.values()].filter((c) => !c.isTerminating).map((c) => c.ordinal)
+  // A claim that was never bound has no volume, and its Job could not start.
+  const left = [...v.claims.values()].filter((c) => !c.isTerminating && !c.neverBound).map((c) => c.ordinal)
   for (const ordinal of left.sort((a, b) => a - b)) {
     const job = v.observed.jobs.find((j) => j.purpose === 'purge' && j.ordinal === ordinal)
     if (job === undefined)
@@ -205,6 +206,8 @@ export const planBootstrap = (v: PlannerView): PlannerDecision | null => {
 export const whyPodCannotStart = (v: PlannerView, ordinal: number): string | null => {
   const pod = v.pods.get(ordinal)
   const { podCreationError, statefulSet } = v.observed
+  const claim = v.claims.get(ordinal)
+  if (claim?.bindingError) return `${claim.name} cannot be bound: ${claim.bindingError}. Check spec.storage`
   if (pod === undefined && podCreationError !== '' && ordinal < (statefulSet?.replicas ?? 0))
     return `${podNameOf(v, ordinal)} cannot be created: ${podCreationError}`
   if (pod === undefined || pod.waitingReason === '') return null
@@ -227,7 +230,10 @@ const planRestoreFromBackup = (v: PlannerView): PlannerDecision | null => {
       'RestoreFailed',
       `failed to restore the backup (${job.failureMessage}): fix spec.restoreFrom or the backup that it refers to, then delete Job ${job.name}`,
     )
-  return waitDecision('Restoring', "waiting for the backup to be restored to the first replica's volume")
+  return waitDecision(
+    'Restoring',
+    whyPodCannotStart(v, 0) ?? "waiting for the backup to be restored to the first replica's volume",
+  )
 }
 
 export const planHibernation = (v: PlannerView): PlannerDecision | null => {

@@ -10,12 +10,14 @@ import {
   claimNameOf,
   countReadyPods,
   desiredPodCount,
-  isUnschedulableReadReplica,
+  isUnavailableOptionalReplica,
   joinNames,
   memberOfPod,
   needsSurgePod,
+  nodeOf,
   type PlannerDecision,
   type PlannerView,
+  POD_RESTART_DEADLINE_MS,
   podNameOf,
   type RaftLeader,
   type RaftMemberWithHealth,
@@ -148,7 +150,7 @@ export const planLostMemberReplacement = (v: PlannerView): PlannerDecision | nul
   return null
 }
 
-const replaceMemberDecision = (
+export const replaceMemberDecision = (
   v: PlannerView,
   ordinal: number,
   reason: string,
@@ -234,7 +236,7 @@ export const planPromotionOrDemotion = (v: PlannerView): PlannerDecision | null 
   const ready = learnersReadyForPromotion(v)
   const target = Math.min(v.desiredVoterCount, largestOddAtMost(now.length + ready.length))
   if (target > now.length) {
-    const chosen = ready.slice(0, target - now.length)
+    const chosen = chooseSpreadVoters(v, now, ready, target).slice(now.length)
     return {
       step: { kind: 'promote', requestPodName: leader.podName, memberIDs: chosen.map((m) => m.id) },
       reason: 'Promoting',
@@ -243,15 +245,14 @@ export const planPromotionOrDemotion = (v: PlannerView): PlannerDecision | null 
   }
   const limit = Math.min(now.length, Math.max(v.desiredVoterCount, largestOddAtMost(target)))
   if (limit >= now.length) return null
-  const demoted = now
-    .filter((m) => !m.isLeader)
-    .sort(
-      (a, b) =>
-        Number(a.isReachableFromLeader) - Number(b.isReachableFromLeader) ||
-        ordinalSortKey(b) - ordinalSortKey(a),
-    )
-    .slice(0, now.length - limit)
-  if (tolerableVoterFailures(now.filter((m) => !demoted.includes(m))) < 0)
+  const kept = chooseSpreadVoters(
+    v,
+    now.filter((m) => m.isLeader),
+    now,
+    limit,
+  )
+  const demoted = now.filter((m) => !kept.includes(m))
+  if (tolerableVoterFailures(kept) < 0)
     return waitDecision(
       'QuorumAtRisk',
       `cannot demote ${joinNames(demoted)}: too few of the other voters are reachable`,
@@ -263,6 +264,32 @@ export const planPromotionOrDemotion = (v: PlannerView): PlannerDecision | null 
   }
 }
 
+/**
+ * Returns `fixed` and then the best `candidates`, `count` members in all. The best candidate is reachable, is
+ * not being scaled away, shares its node with the fewest voters, and has the lowest ordinal, in that order.
+ */
+const chooseSpreadVoters = (
+  v: PlannerView,
+  fixed: readonly RaftMemberWithHealth[],
+  candidates: readonly RaftMemberWithHealth[],
+  count: number,
+): readonly RaftMemberWithHealth[] => {
+  if (fixed.length >= count) return fixed
+  const isLeaving = (m: RaftMemberWithHealth) => Number(ordinalSortKey(m) >= v.desiredScale.replicas)
+  const neighbors = (m: RaftMemberWithHealth) =>
+    fixed.filter((o) => nodeOf(v, o.podOrdinal) === nodeOf(v, m.podOrdinal)).length
+  const [best] = candidates
+    .filter((m) => !fixed.includes(m))
+    .sort(
+      (a, b) =>
+        Number(b.isReachableFromLeader) - Number(a.isReachableFromLeader) ||
+        isLeaving(a) - isLeaving(b) ||
+        neighbors(a) - neighbors(b) ||
+        ordinalSortKey(a) - ordinalSortKey(b),
+    )
+  return chooseSpreadVoters(v, [...fixed, best!], candidates, count)
+}
+
 const ordinalSortKey = (m: RaftMemberWithHealth): number => m.podOrdinal ?? Number.MAX_SAFE_INTEGER
 
 const learnersReadyForPromotion = (v: PlannerView): RaftMemberWithHealth[] =>
@@ -271,7 +298,6 @@ const learnersReadyForPromotion = (v: PlannerView): RaftMemberWithHealth[] =>
       (m) => !m.isVoter && m.isCaughtUp && m.replacedMemberID === '0' && !m.isDiskFailing && !m.isDraining,
     )
     .filter((m) => m.podOrdinal !== null && m.podOrdinal < v.desiredScale.replicas)
-    .sort((a, b) => ordinalSortKey(a) - ordinalSortKey(b))
 
 export const planScaleUp = (v: PlannerView): PlannerDecision | null => {
   const { statefulSet } = v.observed
@@ -279,7 +305,7 @@ export const planScaleUp = (v: PlannerView): PlannerDecision | null => {
   if (statefulSet === null || statefulSet.replicas >= targetSize) return null
   const n = statefulSet.replicas
   const behind = Array.from({ length: n }, (_, i) => i).filter(
-    (i) => memberOfPod(v, i)?.isCaughtUp !== true && !isUnschedulableReadReplica(v, i),
+    (i) => memberOfPod(v, i)?.isCaughtUp !== true && !isUnavailableOptionalReplica(v, i),
   )
   if (behind.length > 0)
     return waitDecision(
@@ -303,7 +329,14 @@ export const planScaleUp = (v: PlannerView): PlannerDecision | null => {
 
 /** Deletes a leftover claim. A replica with the data of a removed member could never join. */
 const planOldClaimDeletion = (v: PlannerView, ordinal: number): PlannerDecision => {
-  const claim = v.claims.get(ordinal)!
+  const [claim, pod] = [v.claims.get(ordinal)!, v.pods.get(ordinal)]
+  // A pod on a lost node never finishes terminating.
+  if (
+    pod &&
+    !v.reports.has(ordinal) &&
+    v.nowMs - (pod.readinessChangedAtMs ?? v.nowMs) >= POD_RESTART_DEADLINE_MS
+  )
+    return replaceMemberDecision(v, ordinal, 'ScalingUp', `the removed ${pod.name} does not stop`)
   if (claim.isTerminating)
     return waitDecision(
       'ScalingUp',
@@ -311,7 +344,7 @@ const planOldClaimDeletion = (v: PlannerView, ordinal: number): PlannerDecision 
       500,
     )
   // Keep the old volume until its pod has stopped, because that replica may still join the cluster.
-  if (v.pods.has(ordinal))
+  if (pod !== undefined)
     return waitDecision(
       'ScalingUp',
       `waiting for ${podNameOf(v, ordinal)} to stop before deleting its old volume`,

@@ -6,7 +6,7 @@ import { formatCount } from '@skep/wire/format.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { PlannedKubeEvent, ReconcilePlan } from '../api/steps.ts'
 import type { Condition, LastOperatorStep } from '../api/types.ts'
-import { formatRfc3339, nonCryptoHashHex, parseTimestampMs } from '../api/units.ts'
+import { formatRfc3339, largestOddAtMost, nonCryptoHashHex, parseTimestampMs } from '../api/units.ts'
 import { waitForCertificate } from './certificates.ts'
 import { computeClusterConditions, computeClusterStatus } from './conditions.ts'
 import { keyRotationWaitReason, planNextKeyRotationStep, waitIfNetworkKeyMissing } from './keys.ts'
@@ -15,6 +15,7 @@ import * as membership from './membership.ts'
 import { continueQuorumRecovery, startRecoveryIfAnnotated } from './recovery.ts'
 import {
   isPodRestarting,
+  planReturnOfNodeToVoter,
   planRollout,
   planUnstartablePodRecreation,
   waitIfVersionSkewTooLarge,
@@ -26,10 +27,11 @@ import {
 } from './service-failover.ts'
 import { planShardLifecycle, planShards } from './shards/plan.ts'
 import { shardsStatusOf } from './shards/status.ts'
+import { planStorageChange } from './storage.ts'
 import {
   buildPlannerView,
   desiredPodCount,
-  isUnschedulableReadReplica,
+  isUnavailableOptionalReplica,
   memberOfPod,
   type PlannerDecision,
   type PlannerView,
@@ -67,6 +69,7 @@ const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
   { name: 'foreign cluster', findDecision: lifecycle.waitIfClusterIdMismatch },
   { name: 'recovery', findDecision: continueQuorumRecovery },
   { name: 'hibernation', findDecision: lifecycle.planHibernation },
+  { name: 'storage', findDecision: planStorageChange },
   { name: 'cannot start', findDecision: planUnstartablePodRecreation },
   { name: 'recovery requested', findDecision: startRecoveryIfAnnotated },
   { name: 'bootstrap', findDecision: lifecycle.planBootstrap },
@@ -74,6 +77,7 @@ const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
   { name: 'membership change', findDecision: membership.waitForMembershipChange },
   { name: 'removed members', findDecision: membership.planRemovedMemberReplacement },
   { name: 'replacement', findDecision: membership.waitForReplacementToCatchUp },
+  { name: 'displaced voter', findDecision: planReturnOfNodeToVoter },
   { name: 'lost members', findDecision: membership.planLostMemberReplacement },
   { name: 'orphaned members', findDecision: membership.planRemovalOfMemberWithoutPod },
   { name: 'voter count', findDecision: membership.planPromotionOrDemotion },
@@ -152,8 +156,10 @@ const waitForPodsOrKeyRotation = (v: PlannerView): PlannerDecision | null => {
       'waiting for the StatefulSet controller to observe the new pod template',
       500,
     )
+  // The cluster matches its spec only with the voters that the spec requests at any load.
+  const minVoters = largestOddAtMost(v.spec.autoscaling?.min ?? v.spec.replicas)
   for (let i = 0; i < desiredPodCount(v); i++) {
-    if (isUnschedulableReadReplica(v, i)) continue
+    if (isUnavailableOptionalReplica(v, i, minVoters)) continue
     const why = lifecycle.whyPodCannotStart(v, i)
     if (why !== null) return waitDecision('Starting', why)
     const member = memberOfPod(v, i)
@@ -227,7 +233,7 @@ const stateHashedToDetectRepeats = (v: PlannerView): unknown => [
     []),
 ]
 
-const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(\w*Ready|ClientIPPreserved|VotersSpread)$/
+const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(\w*Ready|ClientIPPreserved)$/
 /** Reasons that every new cluster passes through, and that cause no warning. */
 const STARTUP_REASON_PATTERN = /^(Bootstrapping|Forming|LoadBalancerPending)$/
 

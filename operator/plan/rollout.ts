@@ -1,27 +1,25 @@
 // Rolling update order: pods that are not running first, then learners, then followers, and the leader last
 // after a leadership transfer. A running pod is not replaced while any member is lagging, unreachable or
-// newly started. Also checks version skew.
+// newly started, except for optional replicas that have failed. Also checks version skew.
 
 import { USER_ACTION_ANNOTATIONS } from '../api/labels.ts'
 import type { ObservedPod } from '../api/observed.ts'
 import {
   chooseNextLeader,
   desiredPodCount,
-  isUnschedulableReadReplica,
+  isUnavailableOptionalReplica,
   memberOfPod,
   type PlannerDecision,
   type PlannerView,
+  POD_RESTART_DEADLINE_MS,
   podNameOf,
   tolerableVoterFailures,
   votersOf,
   waitDecision,
 } from './view.ts'
 
-/** Matches container waiting reasons that mean no process is running, so the pod can be deleted safely. */
-const NOT_RUNNING_REASON_PATTERN = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
-
-/** An unreachable pod with an outdated template is replaced ahead of the healthy ones once it is this old. */
-const FIRST_RESPONSE_DEADLINE_MS = 60_000
+/** Matches waiting reasons that mean no process is running, so the pod can be deleted safely. */
+const NOT_RUNNING_REASON_PATTERN = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid|Unschedulable/
 
 const podsWithOutdatedTemplate = (v: PlannerView): ObservedPod[] => {
   const revision = v.observed.statefulSet?.podTemplateRevision ?? ''
@@ -48,8 +46,29 @@ export const planUnstartablePodRecreation = (v: PlannerView): PlannerDecision | 
   }
 }
 
+/**
+ * Frees the node of a restarted voter. A pending optional replica is ahead of the voter's new pod in the
+ * scheduler's queue, so it takes that place. Its own new pod is behind the voter's.
+ */
+export const planReturnOfNodeToVoter = (v: PlannerView): PlannerDecision | null => {
+  const { pods } = v.observed
+  const voter = pods.find((p) => p.waitingReason === 'Unschedulable' && oneIfVoterElseZero(v, p))
+  if (voter === undefined) return null
+  const pod = pods.find(
+    (p) =>
+      !oneIfVoterElseZero(v, p) &&
+      !p.isTerminating &&
+      p.createdAtMs < voter.createdAtMs &&
+      (p.readinessChangedAtMs ?? 0) >= voter.createdAtMs - 1000,
+  )
+  return pod ? replacePodDecision(pod, 1, `it took the place of the voter ${voter.name}`) : null
+}
+
 export const planRollout = (v: PlannerView): PlannerDecision | null => {
-  const old = podsWithOutdatedTemplate(v).filter((p) => p.ordinal < desiredPodCount(v))
+  const old = podsWithOutdatedTemplate(v).filter(
+    // A pod on a lost node terminates until its replica is replaced.
+    (p) => p.ordinal < desiredPodCount(v) && !(p.isTerminating && isUnavailableOptionalReplica(v, p.ordinal)),
+  )
   if (old.length === 0) return null
   const stuck = old.find(
     (p) =>
@@ -62,9 +81,11 @@ export const planRollout = (v: PlannerView): PlannerDecision | null => {
   const blocked = whyRolloutMustWait(v)
   if (blocked !== null) return waitDecision('RollingOut', `${blocked}; ${old.length} left to update`, 500)
   const leader = v.leader!
+  // If the new template is why an optional replica failed, a follower stops the rollout before more fail.
+  const order = [...v.pods.keys()].some((i) => isUnavailableOptionalReplica(v, i)) ? -1 : 1
   const next = old
     .filter((p) => p.ordinal !== leader.podOrdinal)
-    .sort((a, b) => oneIfVoterElseZero(v, a) - oneIfVoterElseZero(v, b) || b.ordinal - a.ordinal)[0]
+    .sort((a, b) => order * (oneIfVoterElseZero(v, a) - oneIfVoterElseZero(v, b)) || b.ordinal - a.ordinal)[0]
   if (next !== undefined)
     return replacePodDecision(next, old.length, oneIfVoterElseZero(v, next) === 0 ? 'learner' : 'follower')
   const to = chooseNextLeader(v, () => true)
@@ -79,19 +100,25 @@ export const planRollout = (v: PlannerView): PlannerDecision | null => {
       'RollingOut',
       `cannot update the leader ${leader.podName} yet: no other voter is ready to take over`,
     )
+  const updated = v.observed.pods.filter((p) => !old.includes(p) && p.nodeName !== '' && !p.isTerminating)
+  if (updated.length > 0 && !updated.some((p) => p.isReady))
+    return waitDecision(
+      'RollingOut',
+      `cannot update the only voter: ${updated[0]!.name} fails with the new template`,
+    )
   return replacePodDecision(old[0]!, 1, 'only voter: clients must wait until it restarts')
 }
 
 /** True if the pod is at least a minute old and the operator has no recent status report from it. */
 const isPodPastResponseDeadline = (v: PlannerView, pod: ObservedPod): boolean =>
-  v.nowMs - pod.createdAtMs >= FIRST_RESPONSE_DEADLINE_MS && !v.reports.has(pod.ordinal)
+  v.nowMs - pod.createdAtMs >= POD_RESTART_DEADLINE_MS && !v.reports.has(pod.ordinal)
 
 /** True if the pod is about to be created, or was created or began to terminate less than a minute ago. */
 export const isPodRestarting = (v: PlannerView, ordinal: number): boolean => {
   const pod = v.pods.get(ordinal)
   if (pod === undefined) return true
   const sinceMs = pod.isTerminating ? (v.unreachableSinceMs.get(ordinal) ?? v.nowMs) : pod.createdAtMs
-  return v.nowMs - sinceMs < FIRST_RESPONSE_DEADLINE_MS
+  return v.nowMs - sinceMs < POD_RESTART_DEADLINE_MS
 }
 
 const oneIfVoterElseZero = (v: PlannerView, pod: ObservedPod): number =>
@@ -107,7 +134,7 @@ const replacePodDecision = (pod: ObservedPod, left: number, what: string): Plann
 const whyRolloutMustWait = (v: PlannerView): string | null => {
   const { statefulSet } = v.observed
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
-    if (isUnschedulableReadReplica(v, i)) continue
+    if (isUnavailableOptionalReplica(v, i)) continue
     const pod = v.pods.get(i)
     if (pod === undefined || pod.isTerminating) return `${podNameOf(v, i)} is starting`
     if (!pod.isReady) return `${pod.name} is not ready`

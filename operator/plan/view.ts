@@ -241,6 +241,19 @@ export const countReadyPods = (v: PlannerView): number =>
 export const tolerableVoterFailures = (vs: readonly RaftMemberWithHealth[]): number =>
   vs.filter((m) => m.isReachableFromLeader).length - majorityOf(vs.length)
 
+/** Returns the node of the pod with this ordinal, or '' if there is none. */
+export const nodeOf = (v: PlannerView, ordinal: number | null): string =>
+  v.pods.get(ordinal ?? -1)?.nodeName ?? ''
+
+/** Returns the most of these members that run on the same node. */
+export const largestGroupOnOneNode = (
+  v: PlannerView,
+  members: readonly RaftMemberWithHealth[],
+): RaftMemberWithHealth[] =>
+  [...Map.groupBy(members, (m) => nodeOf(v, m.podOrdinal) || m).values()].sort(
+    (a, b) => b.length - a.length,
+  )[0] ?? []
+
 /**
  * Returns the desired number of pods, including the extra pod that spec.rollout.surge adds during a rolling
  * update.
@@ -248,12 +261,24 @@ export const tolerableVoterFailures = (vs: readonly RaftMemberWithHealth[]): num
 export const desiredPodCount = (v: PlannerView): number =>
   v.desiredScale.replicas + (needsSurgePod(v) ? 1 : 0)
 
-/** True if the pod is a read replica that no node has room for. Rollouts do not wait for it. */
-export const isUnschedulableReadReplica = (v: PlannerView, ordinal: number): boolean =>
-  ordinal >= Math.max(v.desiredVoterCount, v.desiredScale.replicas - v.readReplicas) &&
-  ordinal < v.desiredScale.replicas &&
-  v.pods.get(ordinal)?.waitingReason === 'Unschedulable' &&
-  memberOfPod(v, ordinal)?.isVoter !== true
+/** Time that a pod gets to restart before the planner treats it as failed. */
+export const POD_RESTART_DEADLINE_MS = 60_000
+
+/**
+ * True if the replica does not vote, is not needed to reach `minVoters`, and does not serve although it had
+ * time to restart. The planner does not wait for such a replica, whatever the cause.
+ */
+export const isUnavailableOptionalReplica = (v: PlannerView, ordinal: number, minVoters = 3): boolean => {
+  const [pod, member] = [v.pods.get(ordinal), memberOfPod(v, ordinal)]
+  const liveSinceMs = pod?.isTerminating === false ? pod.createdAtMs : null
+  const downSinceMs = Math.min(v.unreachableSinceMs.get(ordinal) ?? v.nowMs, liveSinceMs ?? v.nowMs)
+  return (
+    votersOf(v).length >= Math.min(minVoters, v.desiredVoterCount) &&
+    !votersOf(v).some((m) => m.podOrdinal === ordinal) &&
+    !(pod?.isReady && member?.isCaughtUp) &&
+    v.nowMs - downSinceMs >= POD_RESTART_DEADLINE_MS
+  )
+}
 
 /** True if spec.rollout.surge requires an extra pod because some pods still have an outdated template. */
 export const needsSurgePod = (v: PlannerView): boolean => {

@@ -23,11 +23,11 @@ import {
   buildPerReplicaServices,
   buildUdpService,
 } from './services.ts'
-import { buildStatefulSet, type VolumeSizeAndClass } from './statefulset.ts'
+import { buildStatefulSet } from './statefulset.ts'
 
 /** Existing state that must be carried over because it is immutable or stored nowhere else. */
 export type StateToPreserve = {
-  readonly volumeClaimTemplate: VolumeSizeAndClass | null
+  readonly volumeClaimTemplate: KubeObject | null
   /** The operator-generated network keys, or null if there are none yet. */
   readonly networkKeys: StoredNetworkKeys | null
   /** The operator-generated certificate, if there is one. */

@@ -219,40 +219,39 @@ const containerResources = (s: SpecWithDefaults): object => {
 
 const schedulingConstraints = (cluster: string, s: SpecWithDefaults): object => {
   const labelSelector = { matchLabels: selectorLabels(cluster, 'replica') }
-  const antiAffinity = { topologyKey: 'kubernetes.io/hostname', labelSelector }
   const { nodes, zones } = s.topologySpread
-  const spread = [
-    ...(nodes === 'Preferred'
-      ? [topologySpreadConstraint('kubernetes.io/hostname', 'ScheduleAnyway', labelSelector)]
-      : []),
-    ...(zones === 'Preferred'
-      ? [topologySpreadConstraint('topology.kubernetes.io/zone', 'ScheduleAnyway', labelSelector)]
-      : []),
-    ...(zones === 'Required'
-      ? [topologySpreadConstraint('topology.kubernetes.io/zone', 'DoNotSchedule', labelSelector)]
-      : []),
-  ]
-  const affinity =
-    s.pod.affinity ??
-    (nodes === 'Required'
-      ? { podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [antiAffinity] } }
-      : undefined)
+  const zoneSpread = {
+    maxSkew: 1,
+    topologyKey: 'topology.kubernetes.io/zone',
+    whenUnsatisfiable: zones === 'Required' ? 'DoNotSchedule' : 'ScheduleAnyway',
+    labelSelector,
+  }
   return {
     ...(s.hostNetwork ? { hostNetwork: true, dnsPolicy: 'ClusterFirstWithHostNet' } : {}),
-    ...(spread.length === 0 ? {} : { topologySpreadConstraints: spread }),
-    ...(affinity === undefined ? {} : { affinity }),
+    ...(zones === 'Off' ? {} : { topologySpreadConstraints: [zoneSpread] }),
+    affinity:
+      nodes === 'Off'
+        ? s.pod.affinity
+        : { podAntiAffinity: nodeAntiAffinity(nodes === 'Required', labelSelector), ...s.pod.affinity },
     ...(s.pod.priorityClassName === undefined ? {} : { priorityClassName: s.pod.priorityClassName }),
     ...(s.pod.runtimeClassName === undefined ? {} : { runtimeClassName: s.pod.runtimeClassName }),
   }
 }
 
-const topologySpreadConstraint = (
-  topologyKey: string,
-  whenUnsatisfiable: string,
-  labelSelector: object,
-): object => ({
-  maxSkew: 1,
-  topologyKey,
-  whenUnsatisfiable,
-  labelSelector,
-})
+/**
+ * Returns the rules that keep replicas on different nodes. A topology spread constraint cannot do this beside
+ * the one for zones: the scheduler would ignore both on nodes without a zone label.
+ */
+const nodeAntiAffinity = (isRequired: boolean, labelSelector: object): object => {
+  const anyReplica = { topologyKey: 'kubernetes.io/hostname', labelSelector }
+  if (isRequired) return { requiredDuringSchedulingIgnoredDuringExecution: [anyReplica] }
+  // The first three replicas normally vote, so a restarted voter rather shares a node with a learner.
+  const matchExpressions = [{ key: 'apps.kubernetes.io/pod-index', operator: 'In', values: ['0', '1', '2'] }]
+  const firstThree = { ...anyReplica, labelSelector: { ...labelSelector, matchExpressions } }
+  return {
+    preferredDuringSchedulingIgnoredDuringExecution: [
+      { weight: 50, podAffinityTerm: anyReplica },
+      { weight: 50, podAffinityTerm: firstThree },
+    ],
+  }
+}

@@ -21,7 +21,7 @@ import {
 } from './objects.ts'
 import { buildPodTemplate } from './pod.ts'
 import { readNetworkKeys } from './secret.ts'
-import { volumeSizeAndClassOf } from './statefulset.ts'
+import { claimTemplateOf } from './statefulset.ts'
 
 const NOW_MS = Date.parse('2026-01-03T12:00:00Z')
 const NO_EXISTING_STATE: StateToPreserve = {
@@ -203,7 +203,7 @@ test('an existing volume claim template is never changed', () => {
     NO_EXISTING_STATE,
     FAKE_SECRET_GENERATORS,
   ).find((o) => o.kind === 'StatefulSet')!
-  const there = { ...NO_EXISTING_STATE, volumeClaimTemplate: volumeSizeAndClassOf(before) }
+  const there = { ...NO_EXISTING_STATE, volumeClaimTemplate: claimTemplateOf(before) }
   const after = buildDesiredObjects(
     fakeTrackerCluster(spec),
     withSpecDefaults(spec, '1'),
@@ -261,6 +261,7 @@ test('an unrecognized bootstrap mode in the ConfigMap is read as join, so no new
   assert.deepEqual(readBootstrapConfig(object({ bootstrap: 'create' })), {
     bootstrapMode: 'create',
     clusterID: null,
+    replicas: 0,
   })
   for (const data of [{}, { bootstrap: 'Create' }, { bootstrap: '' }] as Record<string, string>[])
     assert.equal(readBootstrapConfig(object(data)).bootstrapMode, 'join')

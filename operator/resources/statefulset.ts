@@ -8,6 +8,7 @@ import type { SpecWithDefaults } from '../api/defaults.ts'
 import {
   ownedObjectMetadata,
   REPLICA_COUNT_ANNOTATION,
+  REQUESTED_STORAGE_ANNOTATION,
   rootClusterNameOf,
   selectorLabels,
   standardLabels,
@@ -18,17 +19,16 @@ import type { TrackerCluster } from '../api/types.ts'
 import { buildPodTemplate } from './pod.ts'
 import { buildMulticastSidecar } from './sidecar.ts'
 
-/** Size and storage class of an existing StatefulSet's volume claim template, which is immutable. */
-export type VolumeSizeAndClass = { readonly size: string; readonly className?: string | undefined }
+type VolumeSizeAndClass = { readonly size: string; readonly className?: string | undefined }
 
+/** `existingClaimTemplate` is kept, because only a new StatefulSet can have another. */
 export const buildStatefulSet = (
   resource: TrackerCluster,
   s: SpecWithDefaults,
   decisions: OwnedObjectDecisions,
-  existing: VolumeSizeAndClass | null,
+  existingClaimTemplate: KubeObject | null,
 ): KubeObject => {
   const { name } = resource.metadata
-  const volume = existing ?? s.storage
   return {
     apiVersion: 'apps/v1',
     kind: 'StatefulSet',
@@ -46,36 +46,35 @@ export const buildStatefulSet = (
       persistentVolumeClaimRetentionPolicy: { whenDeleted: 'Retain', whenScaled: 'Retain' },
       selector: { matchLabels: selectorLabels(name, 'replica') },
       template: buildPodTemplate(resource, s, s.multicast.enabled ? [buildMulticastSidecar(s)] : []),
-      volumeClaimTemplates: [
-        {
-          apiVersion: 'v1',
-          kind: 'PersistentVolumeClaim',
-          metadata: { name: 'data', labels: standardLabels(name, 'replica') },
-          spec: buildVolumeClaimSpec(volume),
-        },
-      ],
+      volumeClaimTemplates: [existingClaimTemplate ?? buildVolumeClaim(name, { name: 'data' }, s.storage)],
     },
   }
 }
 
-export const buildVolumeClaimSpec = (volume: VolumeSizeAndClass): object => ({
-  accessModes: ['ReadWriteOnce'],
-  volumeMode: 'Filesystem',
-  ...(volume.className === undefined ? {} : { storageClassName: volume.className }),
-  resources: { requests: { storage: volume.size } },
+/** Returns the claim of one of the cluster's replicas, or the template for them. */
+export const buildVolumeClaim = (
+  cluster: string,
+  metadata: KubeObject['metadata'],
+  volume: VolumeSizeAndClass,
+): KubeObject => ({
+  apiVersion: 'v1',
+  kind: 'PersistentVolumeClaim',
+  metadata: {
+    labels: standardLabels(cluster, 'replica'),
+    annotations: { [REQUESTED_STORAGE_ANNOTATION]: describeStorage(volume) },
+    ...metadata,
+  },
+  spec: {
+    accessModes: ['ReadWriteOnce'],
+    volumeMode: 'Filesystem',
+    ...(volume.className === undefined ? {} : { storageClassName: volume.className }),
+    resources: { requests: { storage: volume.size } },
+  },
 })
 
-type VolumeClaimTemplate = {
-  readonly spec?: {
-    readonly storageClassName?: string
-    readonly resources?: { readonly requests?: { readonly storage?: string } }
-  }
-}
+/** Returns the value of the skep.dev/storage annotation, such as "2Gi of StorageClass fast". */
+export const describeStorage = ({ size, className }: VolumeSizeAndClass): string =>
+  `${size} of ${className === undefined ? 'the default StorageClass' : `StorageClass ${className}`}`
 
-export const volumeSizeAndClassOf = (object: KubeObject): VolumeSizeAndClass | null => {
-  const [template] = (object.spec?.volumeClaimTemplates ?? []) as readonly VolumeClaimTemplate[]
-  const size = template?.spec?.resources?.requests?.storage
-  if (size === undefined) return null
-  const className = template?.spec?.storageClassName
-  return { size, ...(className === undefined ? {} : { className }) }
-}
+export const claimTemplateOf = (statefulSet: KubeObject | null): KubeObject | null =>
+  (statefulSet?.spec?.volumeClaimTemplates as readonly KubeObject[] | undefined)?.[0] ?? null

@@ -3,7 +3,14 @@
 // authorization.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { ApiError, HTTP_CONFLICT, HTTP_NOT_FOUND, type KubeObject, type WatchedKind } from '../api/clients.ts'
+import {
+  ApiError,
+  type DeleteOptions,
+  HTTP_CONFLICT,
+  HTTP_NOT_FOUND,
+  type KubeObject,
+  type WatchedKind,
+} from '../api/clients.ts'
 
 export type JsonObject = Record<string, unknown>
 type MutableMetadata = { -readonly [K in keyof KubeObject['metadata']]: KubeObject['metadata'][K] }
@@ -59,6 +66,11 @@ export class ApiServer {
       return this.create({ ...object, metadata })
     }
     this.checkPreconditions(existing, object.metadata)
+    if (
+      JSON.stringify(object.spec?.volumeClaimTemplates) !==
+      JSON.stringify(existing.spec?.volumeClaimTemplates)
+    )
+      throw new ApiError(422, `the volume claim template of ${object.metadata.name} is immutable`)
     const changed =
       JSON.stringify([object.spec, object.data]) !== JSON.stringify([existing.spec, existing.data])
     const metadata: MutableMetadata = {
@@ -135,17 +147,16 @@ export class ApiServer {
   }
 
   /** Deletes an object. It is removed immediately unless it has finalizers or is deleted gracefully. */
-  delete(
-    kind: WatchedKind,
-    namespace: string,
-    name: string,
-    options: { uid?: string | undefined; force?: boolean },
-  ): void {
+  delete(kind: WatchedKind, namespace: string, name: string, options: DeleteOptions): void {
     const existing = this.get(kind, namespace, name)
     if (existing === null) return
-    this.checkPreconditions(existing, {
-      ...(options.uid === undefined ? {} : { uid: options.uid }),
-    } as MutableMetadata)
+    this.checkPreconditions(existing, options as MutableMetadata)
+    if (options.orphan === true) {
+      this.updateObject(existing, {
+        metadata: { finalizers: ['orphan'], deletionTimestamp: this.currentTimestamp() },
+      })
+      return
+    }
     const waits =
       (GRACEFULLY_DELETED_KINDS.includes(kind) && !(kind === 'Pod' && options.force === true)) ||
       (existing.metadata.finalizers ?? []).length > 0

@@ -1,7 +1,7 @@
 // Safety invariants for the operator. Each write is checked against the simulation's ground truth at that
 // moment. Faults from the last few seconds are excused, because the operator cannot have observed them yet.
 
-import type { KubeObject, MembershipRequestOutcome } from '../api/clients.ts'
+import type { DeleteOptions, KubeObject, MembershipRequestOutcome } from '../api/clients.ts'
 import { POD_NAME_LABEL } from '../api/labels.ts'
 import { parseOrdinalSuffix } from '../api/names.ts'
 import type { ReconcilePlan } from '../api/steps.ts'
@@ -62,11 +62,13 @@ export class InvariantChecker {
     else this.quorumLostSinceMs ??= this.nowMs()
     if (raftGroup.invariantViolation !== null) this.reportViolation(raftGroup.invariantViolation)
     if (this.wasClusterDeleted) return
-    // Removed, draining and unreachable replicas are exempt from the network key check below.
+    // Removed, draining and unreachable replicas are exempt from the network key check below. So is a
+    // learner whose node has just returned, because a rotation does not wait for it.
     const communicating = [...raftGroup.processesByPodUid.values()].filter(
       (p) =>
         p.isReachable &&
         !p.isDraining &&
+        !(p.hasMissedSecretReload && !raftGroup.voters().some((m) => m.name === p.podName)) &&
         !raftGroup.removedMemberIds.has(raftGroup.diskOf(p)?.memberID ?? ''),
     )
     for (const { podName, networkKeys } of communicating)
@@ -135,6 +137,17 @@ export class InvariantChecker {
     }
   }
 
+  /** Checks that a converged cluster is FaultTolerant exactly if it survives the loss of any node. */
+  checkReportedFaultTolerance(): void {
+    const nodes = this.raftGroup.voters().map((m) => this.apiServer.get('Pod', 'n', m.name)?.spec?.nodeName)
+    const isTolerant = nodes.every(
+      (lost) => nodes.filter((n) => n !== lost).length >= majorityOf(nodes.length),
+    )
+    const reason = this.clusterStatus.conditions?.find((c) => c.type === 'QuorumAtRisk')?.reason
+    if (!this.isHibernated && isTolerant !== (reason === 'FaultTolerant'))
+      this.reportViolation(`the status says ${reason} with voters on ${nodes.join(', ')}`)
+  }
+
   checkBeforeApply(object: KubeObject): void {
     this.countOperatorAction(`apply ${object.kind}`)
     if (object.kind !== 'StatefulSet') return
@@ -156,12 +169,10 @@ export class InvariantChecker {
       this.reportViolation(`the StatefulSet shrinks to ${after} while ${gone.name} (${gone.id}) is a member`)
   }
 
-  checkBeforeDelete(
-    kind: string,
-    name: string,
-    options: { uid?: string | undefined; force?: boolean },
-  ): void {
+  checkBeforeDelete(kind: string, name: string, options: DeleteOptions): void {
     this.countOperatorAction(`delete ${kind}`)
+    if (kind === 'StatefulSet' && options.orphan !== true)
+      this.reportViolation('the StatefulSet is deleted with its pods')
     if (kind === 'PersistentVolumeClaim') this.checkOnlyVoterKeepsVolume(name, options.uid)
     if (this.isDeletingOrRecovering) return
     if (kind === 'Pod') this.checkPodDeletion(name, options.uid)

@@ -14,10 +14,12 @@ import {
 import { parseOrdinalSuffix, replicaClaimName, replicaPodName, udpServiceName } from '../api/names.ts'
 import { formatRfc3339, nonCryptoHashHex } from '../api/units.ts'
 import { SERVICE_NAME_LABEL } from '../controller/observe.ts'
+import { claimTemplateOf } from '../resources/statefulset.ts'
 import type { ApiServer, JsonObject, StoredObject } from './api-server.ts'
 import { isPodReady } from './invariants.ts'
 import type { RaftGroup, ReplicaProcess } from './raft-group.ts'
 
+type OwnerReference = NonNullable<StoredObject['metadata']['ownerReferences']>[number]
 type SimulatedNode = { isUp: boolean; failedAtMs: number }
 type SimulatedContainer = {
   nextStartAtMs: number
@@ -30,9 +32,13 @@ type SimulatedContainer = {
 /** Time after a node failure until its pods are marked unready. */
 const LOST_NODE_PODS_UNREADY_MS = 8000
 const LOST_NODE_EVICTION_DELAY_MS = 40_000
+/** A StorageClass whose claims are never bound. */
+export const MISSING_STORAGE_CLASS = 'missing'
 
 export class SimulatedKubernetes {
   readonly nodesByName = new Map<string, SimulatedNode>()
+  /** By pod name, why the pod cannot start. */
+  readonly startFailures = new Map<string, 'Unschedulable' | 'CrashLoopBackOff'>()
   private readonly apiServer: ApiServer
   private readonly raftGroup: RaftGroup
   private readonly random: Random
@@ -113,7 +119,7 @@ export class SimulatedKubernetes {
 
   private setPodReachable(pod: StoredObject, is: boolean): void {
     const p = this.raftGroup.processesByPodUid.get(pod.metadata.uid!)
-    if (p !== undefined) p.isReachable = is
+    if (p !== undefined) Object.assign(p, { isReachable: is, hasMissedSecretReload: true })
   }
 
   /** Crashes the pod's process. The pod is not deleted, and the kubelet restarts the process later. */
@@ -125,7 +131,18 @@ export class SimulatedKubernetes {
 
   private syncStatefulSets(): void {
     for (const set of this.apiServer.list('StatefulSet')) {
-      if (set.metadata.deletionTimestamp !== undefined) continue
+      const { name: setName, uid, deletionTimestamp } = set.metadata
+      // The garbage collector releases the pods of a terminating StatefulSet, and the next one adopts them.
+      const owner = { apiVersion: 'apps/v1', kind: 'StatefulSet', name: setName, uid: uid!, controller: true }
+      for (const pod of this.listReplicaPods())
+        if ((pod.metadata.ownerReferences?.[0]?.uid ?? uid) === uid)
+          this.apiServer.updateObject(pod, {
+            metadata: { ownerReferences: deletionTimestamp ? [] : [owner] },
+          })
+      if (deletionTimestamp !== undefined) {
+        this.apiServer.removeImmediately(set)
+        continue
+      }
       const spec = set.spec as { replicas: number; template: JsonObject }
       const revision = this.podTemplateRevisionOf(spec.template)
       this.apiServer.updateObject(set, {
@@ -140,7 +157,7 @@ export class SimulatedKubernetes {
           this.apiServer.get('PersistentVolumeClaim', 'n', replicaClaimName(set.metadata.name, i)) === null
         )
           this.createClaim(set, i)
-        if (pod === undefined) this.createPod(set, name, revision, spec.template)
+        if (pod === undefined) this.createPod(owner, name, revision, spec.template)
       }
       for (const pod of existing)
         if ((parseOrdinalSuffix(set.metadata.name, pod.metadata.name) ?? 0) >= spec.replicas)
@@ -155,26 +172,17 @@ export class SimulatedKubernetes {
   }
 
   private createClaim(set: StoredObject, ordinal: number): void {
-    const labels = { [CLUSTER_NAME_LABEL]: set.metadata.name, [COMPONENT_LABEL]: 'replica' }
-    const metadata = { name: replicaClaimName(set.metadata.name, ordinal), namespace: 'n', labels }
+    const template = claimTemplateOf(set)!
     this.apiServer.create({
-      apiVersion: 'v1',
-      kind: 'PersistentVolumeClaim',
-      metadata,
+      ...template,
+      metadata: { ...template.metadata, name: replicaClaimName(set.metadata.name, ordinal), namespace: 'n' },
       status: { phase: 'Pending' },
     })
   }
 
-  private createPod(set: StoredObject, name: string, revision: string, template: JsonObject): void {
+  private createPod(owner: OwnerReference, name: string, revision: string, template: JsonObject): void {
     const { metadata, spec } = template as { metadata: { labels: Record<string, string> }; spec: JsonObject }
     const containers = spec.containers as { image: string; args: string[] }[]
-    const owner = {
-      apiVersion: 'apps/v1',
-      kind: 'StatefulSet',
-      name: set.metadata.name,
-      uid: set.metadata.uid!,
-      controller: true,
-    }
     this.apiServer.create({
       apiVersion: 'v1',
       kind: 'Pod',
@@ -200,7 +208,15 @@ export class SimulatedKubernetes {
       const bound = claim === null ? undefined : this.nodeNamesByClaimUid.get(claim.metadata.uid!)
       const free = [...this.nodesByName].filter(([, n]) => n.isUp).map(([name]) => name)
       const fits = free.filter((n) => !this.hasNodeLocalVolumes || bound === undefined || bound === n)
-      if (claim === null || claim.metadata.deletionTimestamp !== undefined || fits.length === 0) {
+      const isBlocked =
+        claim?.spec?.storageClassName === MISSING_STORAGE_CLASS ||
+        this.startFailures.get(pod.metadata.name) === 'Unschedulable'
+      if (
+        claim === null ||
+        claim.metadata.deletionTimestamp !== undefined ||
+        fits.length === 0 ||
+        isBlocked
+      ) {
         const conditions = [
           { type: 'PodScheduled', status: 'False', reason: 'Unschedulable', message: 'no node fits' },
         ]
@@ -209,7 +225,10 @@ export class SimulatedKubernetes {
       }
       const node = this.random.pick(fits)
       this.nodeNamesByClaimUid.set(claim.metadata.uid!, bound ?? node)
-      this.apiServer.updateObject(claim, { status: { phase: 'Bound' } })
+      this.apiServer.updateObject(claim, {
+        spec: { ...claim.spec, volumeName: claim.metadata.uid },
+        status: { phase: 'Bound' },
+      })
       this.apiServer.updateObject(pod, {
         spec: { ...pod.spec, nodeName: node },
         status: { phase: 'Pending' },
@@ -324,7 +343,7 @@ export class SimulatedKubernetes {
       return
     }
     const options = config.data?.[`${name}.json`]
-    if (options === undefined) {
+    if (options === undefined || this.startFailures.has(name)) {
       c.exitCode = 64
       waiting('CrashLoopBackOff')
       return
@@ -352,6 +371,7 @@ export class SimulatedKubernetes {
     const names = this.networkKeyIdsInSecret()
     // Keep the old network keys if the Secret was deleted, because the kubelet leaves mounted files in place.
     if (names.length > 0) process.networkKeys.keyIds = names
+    process.hasMissedSecretReload = false
     c.nextSecretReloadAtMs = this.nowMs + this.random.between(1000, 60_000)
   }
 

@@ -22,6 +22,8 @@ export type ReplicaProcess = {
   readonly startedAtMs: number
   /** True if the process can communicate with other replicas and the operator. */
   isReachable: boolean
+  /** True from the failure of its node until the process next reads the network keys. */
+  hasMissedSecretReload?: boolean
   readonly mayBootstrapCluster: boolean
   readonly networkKeys: { keyIds: readonly string[] }
   readonly skepVersion: string

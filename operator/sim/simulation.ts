@@ -13,7 +13,7 @@ import {
   type StoredObject,
 } from './api-server.ts'
 import { InvariantChecker } from './invariants.ts'
-import { nodeNameOf, SimulatedKubernetes } from './kubernetes.ts'
+import { MISSING_STORAGE_CLASS, nodeNameOf, SimulatedKubernetes } from './kubernetes.ts'
 import { type SimEnvironment, SimulatedOperator } from './operator.ts'
 import { RaftGroup, type ReplicaProcess } from './raft-group.ts'
 
@@ -34,6 +34,8 @@ export type SimOptions = {
   readonly operatorCrashPointNumber?: number
   /** Inject no faults other than the operator crash at `operatorCrashPointNumber`. */
   readonly disableRandomFaults?: boolean
+  /** Called before each tick of the fault phase, to inject scripted faults. */
+  readonly onFaultPhaseTick?: (simulation: Simulation, seconds: number) => void
   /** Receives the trace output, line by line. */
   readonly onTraceLine?: (line: string) => void
 }
@@ -154,7 +156,7 @@ export class Simulation {
       replaceAfterSeconds: 30,
       image: { tag: '1.2.0' },
       rollout: { surge: this.random.chance(0.3), settleSeconds: this.random.pick([0, 2, 5]) },
-      storage: { retention },
+      storage: { retention, className: this.options.seed % 10 === 7 ? MISSING_STORAGE_CLASS : 'fast' },
       services: { perReplica: { enabled: this.options.seed % 2 === 0 } },
     }
   }
@@ -235,6 +237,7 @@ export class Simulation {
       this.invariants.reportViolation(
         `${reconciles} reconciles in ${IDLE_CHECK_DURATION_MS / 1000} seconds although nothing has changed`,
       )
+    this.invariants.checkReportedFaultTolerance()
     if (!this.hasConverged())
       this.invariants.reportViolation(`diverged after converging: ${this.whyNotConverged()}`)
   }
@@ -339,6 +342,7 @@ export class Simulation {
 
   private injectFaults(): void {
     const seconds = (this.nowMs - START_MS) / 1000
+    this.options.onFaultPhaseTick?.(this, seconds)
     for (const w of this.options.scriptedSpecChanges ?? [])
       if (w.atSeconds > seconds - TICK_MS / 1000 && w.atSeconds <= seconds)
         this.updateSpec(w.spec ?? {}, w.annotations ?? {})
@@ -364,6 +368,7 @@ export class Simulation {
 
   private applyRandomSpecChange(): void {
     const { random } = this
+    const className = ['fast', 'slow', MISSING_STORAGE_CLASS][(this.nowMs / TICK_MS) % 3]!
     const changes: (() => void)[] = [
       () => this.updateSpec({ replicas: random.pick([1, 2, 3, 4, 5, 7]) }, {}),
       () => this.updateSpec({ replicas: random.pick([3, 5]) }, {}),
@@ -374,7 +379,7 @@ export class Simulation {
       () => this.updateSpec({}, { 'skep.dev/rotate-key': String(random.below(100)) }),
       () => this.updateSpec({ hibernated: random.chance(0.5) }, {}),
       () => this.updateSpec({ paused: random.chance(0.3) }, {}),
-      () => this.updateSpec({ storage: { retention: random.pick(['Retain', 'Delete']) } }, {}),
+      () => this.updateSpec({ storage: { retention: random.pick(['Retain', 'Delete']), className } }, {}),
       () => this.updateSpec({ multicast: { enabled: random.chance(0.5) } }, {}),
       () => this.updateSpec({ tls: { mode: random.pick(['off', 'optional', 'required']) } }, {}),
     ]
@@ -498,9 +503,16 @@ export class Simulation {
       crashPointsUntilCrash: Number.POSITIVE_INFINITY,
     })
     if (this.options.scriptedSpecChanges === undefined) {
-      const spec = this.apiServer.get('TrackerCluster', 'n', 't')!.spec as { image: { tag: string } }
+      const spec = this.apiServer.get('TrackerCluster', 'n', 't')!.spec as {
+        image: { tag: string }
+        storage: object
+      }
+      const storage = { ...spec.storage, className: 'fast' }
       const tag = spec.image.tag === 'bad' ? '1.2.1' : spec.image.tag
-      this.updateSpec({ paused: false, hibernated: false, image: { tag } }, { 'skep.dev/allow-skew': tag })
+      this.updateSpec(
+        { paused: false, hibernated: false, image: { tag }, storage },
+        { 'skep.dev/allow-skew': tag },
+      )
     }
   }
 

@@ -165,7 +165,7 @@ spec:
                   properties:
                     size:
                       description: Size of each replica's volume. It can be increased if the StorageClass allows volume expansion,
-                        but never decreased. Defaults to 2Gi.
+                        but not decreased after the cluster has bootstrapped. Defaults to 2Gi.
                       type: string
                       pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
                       maxLength: 32
@@ -174,7 +174,7 @@ spec:
                           message: spec.storage.size must be at least 256Mi
                       default: 2Gi
                     className:
-                      description: StorageClass of the volumes. Immutable. Defaults to the default StorageClass.
+                      description: StorageClass of new volumes. Bound volumes keep theirs. Defaults to the default StorageClass.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
@@ -186,14 +186,6 @@ spec:
                         - Retain
                         - Delete
                       default: Retain
-                  x-kubernetes-validations:
-                    - rule: quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0
-                      message: "spec.storage.size cannot be decreased: volumes cannot shrink"
-                      fieldPath: .size
-                    - rule: has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className ==
-                        oldSelf.className)
-                      message: "spec.storage.className is immutable: back up, and restore into a new cluster"
-                      fieldPath: .className
                   default:
                     size: 2Gi
                     retention: Retain
@@ -703,7 +695,8 @@ spec:
                       x-kubernetes-list-type: atomic
                       maxItems: 64
                     affinity:
-                      description: Affinity rules for the pods. They replace the anti-affinity that the operator generates.
+                      description: Affinity rules for the pods. A podAntiAffinity replaces the one that spreads replicas across
+                        nodes.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     securityContext:
@@ -1009,6 +1002,9 @@ spec:
                         description: Time since which neither the operator nor the leader has heard from the member, in RFC 3339
                           format.
                         type: string
+                      skipped:
+                        description: True if the replica is optional and has failed, so updates skip it.
+                        type: boolean
                       detail:
                         description: Explanation of why the member is not healthy.
                         type: string
@@ -1201,6 +1197,10 @@ spec:
               message: "spec.memory is immutable after the cluster has bootstrapped: back up, and restore into a new
                 cluster"
               fieldPath: .spec.memory
+            - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) ||
+                quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0"
+              message: "spec.storage.size cannot be decreased: volumes cannot shrink"
+              fieldPath: .spec.storage.size
             - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) || (has(self.spec.restoreFrom) ==
                 has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom ==
                 oldSelf.spec.restoreFrom))"

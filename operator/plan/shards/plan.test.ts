@@ -19,6 +19,8 @@ type ShardOptions = {
   spec?: TrackerClusterSpec
   degraded?: true
   degradedReason?: string
+  /** The status and reason of QuorumAtRisk. */
+  risk?: string[]
 }
 
 function shard(
@@ -29,13 +31,14 @@ function shard(
     spec = {},
     degraded,
     degradedReason = 'QuorumLost',
+    risk = ['False', 'FaultTolerant'],
   }: ShardOptions = {},
 ): ObservedShard {
   const object = buildShardCluster(observe().trackerCluster, id, spec)
   const conditions = [
     { type: 'Progressing', reason, message: reason },
     { type: 'Degraded', status: degraded ? 'True' : 'False', reason: degradedReason, message: 'no quorum' },
-    { type: 'VotersSpread', status: degraded ? 'False' : 'True', reason: 'SharedNode', message: 'one node' },
+    { type: 'QuorumAtRisk', status: risk[0], reason: risk[1], message: risk[1] },
   ]
   const metadata = { ...object.metadata, uid: `uid${id}`, generation: 1 }
   const status = { observedGeneration: 1, clusterID: `c${id}`, conditions }
@@ -155,21 +158,27 @@ test('a read replica that cannot be scheduled does not delay the update of any s
   const outdated = '0:ready,old 1:ready,old 2:ready,old'
   assertPlan(planWith(outdated, 1), /^delete-pod: updating t-2/)
   assertPlan(planWith(outdated, 2), /^set-size/)
-  assertPlan(planWith(outdated, 0, 'replicas=4'), /^none: t-3 is not ready/)
+  assertPlan(planWith(outdated, 0, 'replicas=4'), /^delete-pod: updating t-2/)
   // The next shard is updated only after this one is reconciled.
   const updated = planWith('0:ready 1:ready 2:ready', 1)
   assert.equal(updated.reason, 'Reconciled')
   assert.equal(updated.conditions.find(({ type }) => type === 'Degraded')!.reason, 'PodCannotStart')
 })
 
-test('VotersSpread of shard 0 covers the other shards', () => {
-  const spreadWith = (other: ObservedShard) =>
-    plan(2, [other], ['Active']).conditions.find(({ type }) => type === 'VotersSpread')!
-  assert.equal(spreadWith(shard(1)).status, 'True')
-  assert.partialDeepStrictEqual(spreadWith(shard(1, { degraded: true })), {
-    status: 'False',
-    message: 'shard 1: one node',
-  })
+test('shard 0 is FaultTolerant only if every shard is', () => {
+  const riskWith = (...risks: string[]) => {
+    const shards = risks.map((risk, i) => shard(i + 1, { risk: risk.split(' ') }))
+    const found = plan(3, shards, ['Active', 'Active']).conditions.find(
+      ({ type }) => type === 'QuorumAtRisk',
+    )!
+    return `${found.status} ${found.message}`
+  }
+  assert.match(riskWith('False FaultTolerant', 'False FaultTolerant'), /^False the cluster tolerates/)
+  assert.equal(riskWith('False FaultTolerant', 'False SharedNode'), 'False shard 2: SharedNode')
+  assert.equal(riskWith('Unknown NoLeader', 'False FaultTolerant'), 'Unknown shard 1: NoLeader')
+  assert.equal(riskWith('Unknown NoLeader', 'True SharedNode'), 'True shard 2: SharedNode')
+  assert.equal(riskWith('True SharedNode', 'True NoFaultTolerance'), 'True shard 2: NoFaultTolerance')
+  assert.equal(riskWith('True QuorumLost', 'True NoFaultTolerance'), 'True shard 1: QuorumLost')
 })
 
 test('read replicas join as learners, and are kept while there is no leader', () => {

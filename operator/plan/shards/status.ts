@@ -1,13 +1,15 @@
 // Reports the other shards in the status of shard 0.
 
 import { shardNumberOf } from '../../api/labels.ts'
-import type { ConditionState, TrackerClusterStatus } from '../../api/types.ts'
+import { type ConditionState, conditionState, type TrackerClusterStatus } from '../../api/types.ts'
 import { listedShardOf, type PlannerView } from './plan.ts'
 
 type ShardStatus = NonNullable<TrackerClusterStatus['shards']>[number]
 
-/** The reasons that mean that a shard may store no peers, from the least to the most severe. */
-const OUTAGE_REASONS = [
+/** Reasons from the least to the most severe. All others are less severe than these. */
+const REASONS_BY_SEVERITY = [
+  'SharedNode',
+  'NoFaultTolerance',
   'DiskWriteFailed',
   'ControlAPIUnreachable',
   'NoLeader',
@@ -17,21 +19,23 @@ const OUTAGE_REASONS = [
   'RecoverFailed',
 ]
 
+const severityOf = ({ status, reason }: ConditionState): number =>
+  ['False', 'Unknown', 'True'].indexOf(status) * 100 + REASONS_BY_SEVERITY.indexOf(reason)
+
 /** Returns the worst condition of this type among all shards. Shard 0's `own` condition wins a tie. */
 export const worstConditionOfShards = (
   v: PlannerView,
-  type: 'Degraded' | 'QuorumAtRisk' | 'VotersSpread',
+  type: 'Degraded' | 'QuorumAtRisk',
   own: ConditionState,
 ): ConditionState => {
-  const bad = type === 'VotersSpread' ? 'False' : 'True'
   let worst = own
   const { shards = [], list = null } = v.observed.sharding ?? {}
   for (const shard of shards) {
-    const found = shard.cluster.status?.conditions?.find((c) => c.type === type && c.status === bad)
+    const found = shard.cluster.status?.conditions?.find((c) => c.type === type)
     // A shard without slots affects no client, and looks unhealthy while it starts and stops.
     if (found === undefined || (list !== null && (listedShardOf(list, shard)?.slots ?? 0) === 0)) continue
-    if (worst.status !== bad || OUTAGE_REASONS.indexOf(found.reason) > OUTAGE_REASONS.indexOf(worst.reason))
-      worst = { status: bad, reason: found.reason, message: `shard ${shard.id}: ${found.message}` }
+    if (severityOf(found) > severityOf(worst))
+      worst = conditionState(found.status, found.reason, `shard ${shard.id}: ${found.message}`)
   }
   return worst
 }

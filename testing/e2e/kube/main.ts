@@ -53,6 +53,7 @@ import {
 import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
 import { autoscaleScenario, createScenario, scaleScenario } from './scenarios/lifecycle.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
+import { optionalReplicasScenario, outagesScenario, storageScenario } from './scenarios/placement.ts'
 import { platformScenario } from './scenarios/platform.ts'
 import { shardsScenario } from './scenarios/shards.ts'
 import { rollbackScenario, rolloutScenario, upgradeScenario } from './scenarios/upgrade.ts'
@@ -68,6 +69,9 @@ const SCENARIOS: readonly Scenario[] = [
   helm3Scenario,
   helm4Scenario,
   platformScenario,
+  storageScenario,
+  outagesScenario,
+  optionalReplicasScenario,
   datasetScenario,
   datasetFaultsScenario,
   createScenario,

@@ -15,10 +15,10 @@ Roles in the watched namespaces only.
 - apiGroups: [skep.dev]
   resources: [trackerclusters/status, torrentpolicies/status, trackerbackups/status, torrents/status]
   verbs: [update]
-# The operator never deletes the StatefulSet. It is garbage-collected with its owner.
+# The volume claim template is immutable, so a change of spec.storage recreates the StatefulSet. Its pods and volumes stay.
 - apiGroups: [apps]
   resources: [statefulsets]
-  verbs: [get, list, watch, create, patch]
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [""]
   resources: [configmaps, serviceaccounts]
   verbs: [get, list, watch, create, patch]

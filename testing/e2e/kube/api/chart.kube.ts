@@ -371,7 +371,7 @@ describe('Helm chart', () => {
     }
     const operators = rules.filter((r) => r.of === 'ns-skep-operator')
     for (const { resources, verbs } of operators)
-      if (['secrets', 'statefulsets', 'trackerclusters', 'configmaps'].some((r) => resources.includes(r)))
+      if (['secrets', 'trackerclusters', 'configmaps'].some((r) => resources.includes(r)))
         assert.ok(!verbs.includes('delete'), `delete ${resources}`)
   })
 
