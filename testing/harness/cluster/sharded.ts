@@ -41,10 +41,10 @@ export class ShardedCluster {
   }
 
   /** Starts a shard and waits until its replicas are ready. Shard 0 comes first. Others get no slots yet. */
-  async startShard(id: number, replicaCount: number): Promise<void> {
+  async startShard(id: number, replicaCount: number, flags: readonly string[] = []): Promise<void> {
     const seeds = this.shards.get(0)?.all.map(replicaAddressOf)
     const shardFlags = id === 0 ? [] : ['--shard', String(id), '--shard-join', seeds!.join()]
-    const extraFlags = [...shardFlags, ...(this.options.extraFlags ?? [])]
+    const extraFlags = [...shardFlags, ...(this.options.extraFlags ?? []), ...flags]
     this.shards.set(
       id,
       await Replicas.startLocal(this.folder, replicaCount, { ...this.options, extraFlags }, `s${id}-`),

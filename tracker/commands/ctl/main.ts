@@ -33,7 +33,7 @@ const SUBCOMMAND_LOADERS: readonly (() => Promise<readonly CtlSubcommand[]>)[] =
 ]
 
 /** Loads subcommands until it finds `name`. Without that name, as for help or a typo, it loads them all. */
-async function loadSubcommands(name?: string): Promise<CtlSubcommand[]> {
+export async function loadSubcommands(name?: string): Promise<CtlSubcommand[]> {
   const all: CtlSubcommand[] = []
   for (const load of SUBCOMMAND_LOADERS) {
     const loaded = await load()

@@ -96,7 +96,7 @@ async function printJoinCommand(
   { client, config, json, print, printResult }: CtlContext,
   name = '',
 ): Promise<number | undefined> {
-  const { raft, bootstrapPendingReason } = await client.status({})
+  const { raft, shard, bootstrapPendingReason } = await client.status({})
   const members = raft?.members ?? []
   const join = members.map((m) => m.address).filter((address) => address !== '')
   if (join.length === 0) {
@@ -112,6 +112,10 @@ async function printJoinCommand(
   const port = /:(\d+)$/.exec(join[0]!)![1]!
   const args = ['skep', 'tracker', '--name', newName, '--join', join.join(',')]
   args.push('--replica-address', `HOST:${port}`, '--network-key-file', NETWORK_KEY_FILE_NAME)
+  if (shard?.id) {
+    const { replicas } = (await client.listShards({})).shards[0]!
+    args.push('--shard', String(shard.id), '--shard-join', replicas.map(({ address }) => address).join(','))
+  }
   if (json) printResult({ name: newName, join, command: quoteShellWords(args) })
   else {
     const key = networkKeyPath(config.dataDir, config.networkKeyFile)

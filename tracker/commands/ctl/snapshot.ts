@@ -102,8 +102,7 @@ async function* backupOfRunningCluster(context: CtlContext): AsyncGenerator<Uint
 }
 
 async function mergeBackupFiles(context: CtlContext, file: string, parts: string[]): Promise<void> {
-  if (parts.length < 2)
-    throw new UsageError('snapshot merge needs a new file and the backups of at least two shards')
+  if (parts.length === 0) throw new UsageError('snapshot merge needs a new file and the backup of each shard')
   if (existsSync(file))
     throw new UsageError(`snapshot merge writes to its first file, but ${file} already exists`)
   const shards: number[] = []
