@@ -8,25 +8,23 @@
 import assert from 'node:assert/strict'
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
-import { zstdDecompressSync } from 'node:zlib'
+import { test } from 'node:test'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
-import { announcePath, createTempDir, ctl, spawnSkep, startServingTracker } from './process.case.ts'
+import {
+  announcePath,
+  createTempDir,
+  ctl,
+  spawnSkep,
+  startServingTracker,
+  unpackBackup,
+} from './process.case.ts'
 
 const ISSUED_PASSKEY = 'AAEAAJrdwzRXiThcqk1UtE4VbgI'
 const REVOKED_PASSKEY = 'AAEAAdPs-PsxBwtFeuAMvHXXHXw'
 const IMPORTED_PASSKEY = '0123456789abcdef0123456789abcdef'
 
 type Tracker = Awaited<ReturnType<typeof startServingTracker>>
-
-/** Returns the path of an uncompressed copy of a backup. */
-function unpackBackup(t: TestContext, kind: string): string {
-  const file = join(createTempDir(t), 'backup.skep')
-  const packed = readFileSync(join(import.meta.dirname, 'testdata', `0.5.0-${kind}.skep.zst`))
-  writeFileSync(file, zstdDecompressSync(packed))
-  return file
-}
 
 /** Announces as the IPv4 seeder, with 500 more bytes uploaded. `torrent` is one byte of the info_hash. */
 async function announce(tracker: Tracker, passkey: string, torrent: string): Promise<string> {

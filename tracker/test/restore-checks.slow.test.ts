@@ -3,24 +3,23 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { createWriteStream } from 'node:fs'
-import { globalAgent } from 'node:http'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { type TestContext, test } from 'node:test'
-import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
-import { until } from '@skep/testing/harness/wait.ts'
-import { backupChunksOf, clusterClient } from '../admin/client/client.ts'
-import { ctlCommand } from '../commands/ctl/main.ts'
+import { test } from 'node:test'
+import { Code } from '@connectrpc/connect'
+import { BackupCoverage } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { encodeBackupWithChecksum } from '../replica/snapshot/backup-file.ts'
 import { bootstrappedTable } from '../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
+import { restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
 import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
 import { KIND_PUT_PEER } from '../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'
-import { createTempDir, ctl as runCtl, startServingTracker } from './process.case.ts'
+import { createTempDir, ctl as runCtl, startServingTracker, unpackBackup } from './process.case.ts'
+import { TestDeployment, testOnOneAndThreeShards } from './shard-counts.case.ts'
 
-/** Writes a backup of a table of 256 MiB with this number of torrents, each with one peer. */
-async function writeBackupOf(file: string, torrents: number): Promise<string> {
+/** Returns a table of 256 MiB with this number of torrents, each with one peer. */
+function tableOf(torrents: number) {
   const limits = tableLimitsForMemory(256 << 20, false)
   const { store, apply } = bootstrappedTable(limits)
   const writer = new BatchWriter(1 << 20)
@@ -35,7 +34,12 @@ async function writeBackupOf(file: string, torrents: number): Promise<string> {
     writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 100)
     apply.apply(batchEntry(0, [writer.bytes()]))
   }
-  const bootstrapRecord = { limits, settings: store.settings }
+  return store
+}
+
+async function writeBackupOf(file: string, torrents: number): Promise<string> {
+  const store = tableOf(torrents)
+  const bootstrapRecord = { limits: store.buffers.limits, settings: store.settings }
   const header = {
     clusterId: 'a'.repeat(32),
     index: 9,
@@ -51,56 +55,83 @@ async function writeBackupOf(file: string, torrents: number): Promise<string> {
   return file
 }
 
-/** Starts shards of one replica with 16 MiB each, which hold 56,623 torrents. */
-async function startShards(t: TestContext, count: number, ...flags: string[]) {
-  const extraFlags = ['--memory=16MiB', '--peer-details=off', ...flags]
-  let cluster: ShardedCluster | undefined
-  t.after(() => cluster?.stop())
-  cluster = new ShardedCluster(createTempDir(t), { extraFlags, detached: true })
-  for (let id = 0; id < count; id++) await cluster.startShard(id, 1)
-  const { replicas, token } = cluster
-  const ctl = async (line: string, shard = 0): Promise<string> => {
-    let text = ''
-    const write = (more: string) => void (text += more)
-    const code = await ctlCommand([...line.split(' '), `--control-port=${replicas[shard]!.controlPort}`], {
-      environment: { SKEP_TOKEN: token },
-      writeStdout: write,
-      writeStderr: write,
-    }).catch((error: Error) => write(error.message))
-    globalAgent.destroy()
-    return `${code} ${text}`
-  }
-  for (let id = 1; id < count; id++)
-    await until('a shard is added', 60_000, async () => /^0 /.test(await ctl(`shards add ${id} --wait`)))
-  const clients = replicas.map(({ controlPort }) => clusterClient(`http://127.0.0.1:${controlPort}`, [token]))
-  const { clusterId } = (await clients[0]!.status({})).raft!
-  const restore = (file: string) => ctl(`snapshot restore ${file} --yes-replace ${clusterId}`)
-  return { cluster, ctl, clients, restore }
+/** A shard with these flags holds 56,623 torrents. */
+const flags = ['--memory=16MiB', '--peer-details=off']
+
+const restore = async (d: TestDeployment, file: string) => await d.succeeds(await d.restoreCommand(file))
+
+/** Asserts that `attempt` leaves the 100 torrents that were restored before it. */
+async function assertChangesNothing(d: TestDeployment, attempt: () => Promise<void>): Promise<void> {
+  const file = await writeBackupOf(join(d.folder, 'small'), 100)
+  assert.match(await restore(d, file), /has 100 torrents/)
+  await attempt()
+  assert.match(
+    await d.succeeds(`snapshot restore ${file} --dry-run`),
+    /removes 0 peers .* keeps 100 and adds 0/,
+  )
 }
 
-for (const shards of [1, 3])
-  test(`a restore into ${shards} shards rejects a backup that does not fit, and accepts an empty one`, async (t) => {
-    const dir = createTempDir(t)
-    const { ctl, restore, clients } = await startShards(t, shards)
-    assert.match(await restore(await writeBackupOf(join(dir, 'small'), 100)), /^0 .*has 100 torrents/s)
-    const large = await writeBackupOf(join(dir, 'large'), shards * 60_000)
-    assert.match(await restore(large), /^1 .*nothing was changed: .* has no room for [\d,]+ torrents/s)
-    assert.match(await ctl(`snapshot restore ${dir}/small --dry-run`), /removes 0 peers .* keeps 100 /)
-    if (shards > 1) {
-      const parts = clients.map((_, id) => join(dir, `shard${id}`))
-      for (const [id, client] of clients.entries())
-        await pipeline(backupChunksOf(client.saveSnapshot({})), createWriteStream(parts[id]!))
-      assert.match(await restore(parts[0]!), /^1 .*shard 1 and shard 2.*nothing was changed/s)
-      assert.match(await ctl(`snapshot merge ${dir}/x ${dir}/small ${parts[1]}`), /another deployment/)
-      assert.match(await ctl(`snapshot merge ${dir}/two ${parts[0]} ${parts[1]}`), /lacks .* of shard 2;/)
-      assert.match(await restore(`${dir}/two`), /^1 .*nothing was changed/s)
-      await ctl(`snapshot merge ${dir}/all ${parts.join(' ')}`)
-      assert.match(await restore(`${dir}/all`), /^0 .*has 100 torrents/s)
-      // This backup fits only because each shard keeps a part of it.
-      assert.match(await restore(await writeBackupOf(join(dir, 'mid'), 60_000)), /^0 .*has 60,?000 torrents/s)
-    }
-    assert.match(await restore(await writeBackupOf(join(dir, 'empty'), 0)), /^0 .*has 0 torrents/s)
-  })
+/** Calls RestoreSwarms at shard 0, without `skep ctl`. */
+async function callRestore(d: TestDeployment, torrents: number, fields: object) {
+  const client = d.clientOf(d.firstReplica)
+  const common = { replaceClusterId: (await client.status({})).raft!.clusterId, ...fields }
+  const chunks = [...restoreChunksOf(tableOf(torrents))]
+  const requests = async function* () {
+    for (const chunk of chunks) yield { ...common, chunk: new Uint8Array(chunk.buffer) }
+    yield { ...common, chunkCount: chunks.length }
+  }
+  return await client.restoreSwarms(requests())
+}
+
+testOnOneAndThreeShards(
+  'a restore',
+  { flags },
+  {
+    'rejects a backup that does not fit': (d) =>
+      assertChangesNothing(d, async () => {
+        const large = await writeBackupOf(join(d.folder, 'large'), d.shardCount * 60_000)
+        assert.match(
+          await d.fails(await d.restoreCommand(large)),
+          /no room for [\d,]+ torrents.*nothing was replaced/,
+        )
+      }),
+
+    'checks size and coverage also if the control API is called directly': (d) =>
+      assertChangesNothing(d, async () => {
+        const coverage = BackupCoverage.COMPLETE
+        await assert.rejects(callRestore(d, d.shardCount * 60_000, { coverage, ownSlotsOnly: true }), {
+          code: Code.ResourceExhausted,
+        })
+        await assert.rejects(
+          callRestore(d, 200, { coverage: BackupCoverage.PARTIAL }),
+          /has only some shards/,
+        )
+        await callRestore(d, 200, { coverage, ownSlotsOnly: true, dryRun: true })
+        if (d.shardCount === 1) return
+        await assert.rejects(callRestore(d, 200, { ownSlotsOnly: true }), /may have only some shards/)
+        await assert.rejects(callRestore(d, 200, { coverage }), /has torrents of other shards/)
+      }),
+
+    async 'takes the scheduled backups of 0.5.0 for all shards only after a merge'(d, t) {
+      const [shard0, shard1] = [unpackBackup(t, 'shard0'), unpackBackup(t, 'shard1')]
+      await assertChangesNothing(d, async () => {
+        for (const file of d.shardCount === 1 ? [shard1] : [shard0, shard1])
+          assert.match(await d.fails(await d.restoreCommand(file)), /only some shards.*snapshot merge/)
+      })
+      await d.succeeds(`snapshot merge ${d.folder}/old ${shard0} ${shard1}`)
+      await d.succeeds(`snapshot merge ${d.folder}/single ${unpackBackup(t, 'scheduled')}`)
+      for (const file of [`${d.folder}/old`, `${d.folder}/single`, unpackBackup(t, 'sharded')])
+        assert.match(await restore(d, file), /has 8 torrents/)
+    },
+
+    async 'accepts a backup that nearly fills every shard, and an empty one'(d) {
+      const torrents = d.shardCount === 1 ? 56_600 : 60_000
+      const printed = await restore(d, await writeBackupOf(join(d.folder, 'full'), torrents))
+      assert.match(printed.replaceAll(',', ''), new RegExp(`has ${torrents} torrents`))
+      assert.match(await restore(d, await writeBackupOf(join(d.folder, 'empty'), 0)), /has 0 torrents/)
+    },
+  },
+)
 
 test('a new cluster gets a lower --memory than its backup, if the data fits', async (t) => {
   const dir = createTempDir(t)
@@ -124,21 +155,33 @@ test('a new cluster gets a lower --memory than its backup, if the data fits', as
 })
 
 test('the documented procedures recover the torrents of a lost shard, and then of a lost shard 0', async (t) => {
-  const dir = createTempDir(t)
-  const { cluster, ctl, restore } = await startShards(t, 3)
-  const succeeds = async (line: string, shard = 0) => assert.match(await ctl(line, shard), /^0 /)
-  await restore(await writeBackupOf(join(dir, 'first'), 100))
-  await succeeds(`snapshot save ${dir}/shard2 --shard-only`, 2)
+  const d = await TestDeployment.start(t, 3, { flags })
+  const { cluster, folder: dir } = d
+  await assertChangesNothing(d, async () => {
+    const parts = cluster.replicas.map((_, id) => `${dir}/part${id}`)
+    for (const [id, replica] of cluster.replicas.entries())
+      await d.succeeds(`snapshot save ${parts[id]} --shard-only`, replica)
+    assert.match(
+      await d.fails(await d.restoreCommand(parts[0]!)),
+      /shard 1 and shard 2.*nothing was replaced/s,
+    )
+    assert.match(await d.fails(`snapshot merge ${dir}/x ${dir}/small ${parts[1]}`), /another deployment/)
+    assert.match(
+      await d.succeeds(`snapshot merge ${dir}/two ${parts[0]} ${parts[1]}`),
+      /lacks .* of shard 2;/,
+    )
+    assert.match(await d.fails(await d.restoreCommand(`${dir}/two`)), /nothing was replaced/)
+  })
   await cluster.stopShard(2)
-  await succeeds('shards remove 2 --force --wait')
-  await succeeds(`snapshot save ${dir}/now`)
-  await succeeds(`snapshot merge ${dir}/all ${dir}/now ${dir}/shard2`)
-  assert.match(await restore(`${dir}/all`), /^0 .*has 100 torrents/s)
+  await d.succeeds('shards remove 2 --force --wait')
+  await d.succeeds(`snapshot save ${dir}/now`)
+  await d.succeeds(`snapshot merge ${dir}/all ${dir}/now ${dir}/part2`)
+  assert.match(await restore(d, `${dir}/all`), /has 100 torrents/)
 
-  await succeeds(`snapshot save ${dir}/shard0 --shard-only`)
+  await d.succeeds(`snapshot save ${dir}/shard0 --shard-only`, d.firstReplica)
   await cluster.stopShard(0)
-  await succeeds(`snapshot save ${dir}/shard1 --shard-only`, 1)
-  assert.doesNotMatch(await ctl(`snapshot merge ${dir}/new ${dir}/shard0 ${dir}/shard1`), /lacks/)
+  await d.succeeds(`snapshot save ${dir}/shard1 --shard-only`)
+  assert.doesNotMatch(await d.succeeds(`snapshot merge ${dir}/new ${dir}/shard0 ${dir}/shard1`), /lacks/)
   const { control } = await startServingTracker(t, join(dir, 'data'), `--restore-from=${dir}/new`)
   const status = await runCtl('status', '--json', `--data-dir=${dir}/data`, `--control-port=${control}`)
   assert.equal(JSON.parse(status.text).table.torrents, '100')

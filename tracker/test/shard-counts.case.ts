@@ -109,7 +109,7 @@ export class TestDeployment {
     ]
     const result = await ctl(...line.split(' '), ...(replica === null ? [] : connection))
     // A separate process would not reuse a connection, which the replica may have closed by then.
-    globalAgent.destroy()
+    for (const socket of Object.values(globalAgent.freeSockets).flat()) socket?.destroy()
     return result
   }
 

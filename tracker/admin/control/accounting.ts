@@ -1,12 +1,12 @@
 // Control API handlers for passkey accounting: the transfer feed and the registry of hybrid torrents.
 //
-// A feed cursor is `CLUSTER-SEQUENCE-CHECKSUM` in hex: a prefix of the cluster ID, the sequence number of the
-// next record, and the checksum of the record before it (0 if unknown). The checksum detects a feed that was
-// cut short and rewritten, as after `skep ctl recover`.
+// A feed cursor is `FEED-SEQUENCE-CHECKSUM` in hex. FEED is eight digits of the cluster ID, followed by the feed's
+// number of losses unless that is 0. Then come the sequence number of the next record, and the checksum of the
+// record before it (0 if unknown), which detects a feed that was rewritten, as in a copied data directory.
 
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { FeedPage, ShardAccounting } from '../../shard/api/accounting.ts'
+import { type FeedPage, gapOfOldCursor, type ShardAccounting } from '../../shard/api/accounting.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
@@ -19,7 +19,7 @@ import { assertChangeSucceeded } from './errors.ts'
 const MAX_TRANSFERS_PER_PAGE = 1000
 export const MAX_HYBRID_PAIRS_PER_CHANGE = 1000
 const INFO_HASH_BYTES = 20
-const CURSOR_PATTERN = /^([\da-f]{8})-([\da-f]{1,13})-([\da-f]{1,8})$/
+const CURSOR_PATTERN = /^([\da-f]{8})([\da-f]{0,8})-([\da-f]{1,13})-([\da-f]{1,8})(\..*)?$/
 
 /** Returns the handlers. Both arguments throw the client-facing error if the replica is not a member yet. */
 export function accountingHandlers(
@@ -48,48 +48,54 @@ export function readOwnTransfers(store: Store, cursor: string, limit: number): F
   const feed = new TransferFeed(store)
   const cluster = clusterIdOf(store).slice(0, 8)
   if (cluster === '') throw new ConnectError('the replica is loading a snapshot; try again', Code.Unavailable)
-  const formatCursor = (sequence: number, checksum: number): string =>
-    `${cluster}-${sequence.toString(16)}-${checksum.toString(16)}`
-  for (;;) {
-    const from = cursor === '' ? feed.oldestSequence : sequenceOfCursor(feed, cluster, cursor)
-    const records = from === null ? [] : feed.read(from, limit)
-    if (from !== null && records.length === 0 && from < feed.oldestSequence) {
-      if (cursor === '') continue
-      throw new ConnectError(
-        `the cursor ${cursor} is too old: ${feed.oldestSequence - from} transfers after it are no longer retained. ` +
-          'Correct the totals with skep ctl passkeys list, and read the feed again without a cursor',
-        Code.OutOfRange,
-      )
+  const { lossCount, oldestSequence } = feed
+  const formatCursor = (sequence: number, checksum = 0): string =>
+    `${cluster}${lossCount === 0 ? '' : lossCount.toString(16)}-${sequence.toString(16)}-${checksum.toString(16)}`
+  const startCursor = cursor || formatCursor(oldestSequence)
+  const { losses, from, hasOtherShards } = parseCursor(feed, cluster, startCursor)
+  // This replica has not yet applied what the cursor has seen.
+  if (losses > lossCount || hasOtherShards) return { transfers: [], startCursor }
+  if (losses < lossCount)
+    return {
+      transfers: [],
+      startCursor: formatCursor(Math.min(from, feed.lengthAtLastLoss)),
+      gap: {
+        reason: 'transfers may be lost, because of a forced recovery or the forced removal of a shard',
+        code: Code.FailedPrecondition,
+      },
     }
-    const transfers = records.map((record, i) => ({
-      ...record,
-      cursor: formatCursor(from! + i + 1, record.checksum),
-    }))
-    return { transfers, startCursor: cursor || formatCursor(from!, 0) }
-  }
+  const transfers = feed
+    .read(from, limit)
+    .map((record, i) => ({ ...record, cursor: formatCursor(from + i + 1, record.checksum) }))
+  if (transfers.length > 0 || from >= feed.oldestSequence) return { transfers, startCursor }
+  if (cursor === '') return readOwnTransfers(store, cursor, limit)
+  const oldest = feed.oldestSequence
+  return { transfers, startCursor: formatCursor(oldest), gap: gapOfOldCursor(oldest - from) }
 }
 
-/**
- * Returns the sequence number at which a cursor resumes, or null if this replica has not applied that far.
- * Throws a `ConnectError` if the cursor does not belong to this feed.
- */
-function sequenceOfCursor(feed: TransferFeed, cluster: string, cursor: string): number | null {
+/** Throws a `ConnectError` if the cursor does not belong to this feed. */
+function parseCursor(feed: TransferFeed, cluster: string, cursor: string) {
   const match = CURSOR_PATTERN.exec(cursor)
   if (match === null)
     throw new ConnectError(
       `invalid cursor ${JSON.stringify(cursor.slice(0, 40))}: use the cursor of the last transfer that you processed`,
       Code.InvalidArgument,
     )
-  const [sequence, checksum] = [Number.parseInt(match[2]!, 16), Number.parseInt(match[3]!, 16)]
-  const isApplied = sequence <= feed.length
-  const [previous] = checksum === 0 ? [] : feed.read(sequence - 1, 1)
-  if (match[1] !== cluster || (previous !== undefined && previous.checksum !== checksum))
+  const numberAt = (group: number): number => Number.parseInt(match[group] || '0', 16)
+  const [losses, from, checksum] = [numberAt(2), numberAt(3), numberAt(4)]
+  if (match[1] !== cluster)
     throw new ConnectError(
-      `the cursor ${cursor} belongs to another cluster, or to this one before it was restored or recovered. ` +
-        'Correct the totals with skep ctl passkeys list, and see the documentation of the transfer feed',
+      `the cursor ${cursor} belongs to another cluster, as after a restore, and the transfers after it are lost. ` +
+        'Keep your sums, and read the feed without a cursor: it repeats no bytes of the old cluster',
       Code.FailedPrecondition,
     )
-  return isApplied ? sequence : null
+  const [previous] = checksum === 0 || losses !== feed.lossCount ? [] : feed.read(from - 1, 1)
+  if (previous !== undefined && previous.checksum !== checksum)
+    throw new ConnectError(
+      `the cursor ${cursor} names a transfer that this feed does not have; check that it is stored correctly, and that no data directory was rolled back`,
+      Code.FailedPrecondition,
+    )
+  return { losses, from, hasOtherShards: match[5] !== undefined }
 }
 
 async function changeHybridPairs(

@@ -1,14 +1,16 @@
 // Restores a backup into a running cluster, driven by the leader. The chunks are committed to the log one by
 // one, and a final entry activates them (swarm/snapshot/replace.ts). Both kinds of entry are idempotent, so
 // they can be proposed again. A non-empty table is replaced only if the caller names the cluster ID.
-// Malformed chunks and concurrent restores are rejected.
+// Malformed chunks, concurrent restores and backups that are incomplete or do not fit are rejected.
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
+import { BackupCoverage, type RestoreSwarmsRequest } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { replaceSwarmsEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
-import { clusterIdOf } from '../../swarm/machine/apply.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
-import { CTRL_LAST_RESTORE_ID_OFFSET } from '../../swarm/table/layout.ts'
+import { RestoreTrial } from '../../swarm/snapshot/trial.ts'
+import { CTRL_LAST_RESTORE_ID_OFFSET, CTRL_LAST_RESTORE_SHORTFALL_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { AdminChangeResult, ProposeEntry } from './changes.ts'
@@ -20,11 +22,7 @@ import type { AdminChangeResult, ProposeEntry } from './changes.ts'
 const PROPOSE_TIMEOUT_MS = 30_000
 const PROPOSE_RETRY_DELAY_MS = 50
 
-export type RestoreChunkRequest = {
-  readonly replaceClusterId: string
-  readonly chunk: Uint8Array
-  readonly chunkCount?: number | undefined
-}
+type RestoreRequest = Pick<RestoreSwarmsRequest, 'replaceClusterId' | 'chunk'> & Partial<RestoreSwarmsRequest>
 
 export function createRestoreFunction(
   store: Store,
@@ -32,7 +30,7 @@ export function createRestoreFunction(
   leaderHint: () => Promise<string>,
 ) {
   let busy = false
-  return async (requests: AsyncIterable<RestoreChunkRequest>): Promise<AdminChangeResult> => {
+  return async (requests: AsyncIterable<RestoreRequest>): Promise<AdminChangeResult> => {
     if (busy)
       return {
         kind: 'refused',
@@ -53,26 +51,32 @@ class RestoreOperation {
   private readonly leaderRedirectMessage: () => Promise<string>
   private readonly restoreId: readonly [number, number]
   private readonly chunkValidator = new RestoreChunkValidator()
+  private readonly routes: ShardRoutes
+  private readonly ownersAtStart: string
 
   constructor(store: Store, propose: ProposeEntry, leaderHint: () => Promise<string>) {
     this.store = store
     this.propose = propose
     this.leaderRedirectMessage = leaderHint
+    this.routes = new ShardRoutes(store)
+    this.ownersAtStart = this.routes.owners().join()
     const bytes = randomBytes(8)
     this.restoreId = [bytes.readInt32LE(0), bytes.readInt32LE(4)]
   }
 
-  async run(requests: AsyncIterable<RestoreChunkRequest>): Promise<AdminChangeResult> {
-    let replace: string | null = null
+  async run(requests: AsyncIterable<RestoreRequest>): Promise<AdminChangeResult> {
+    const trial = new RestoreTrial(this.store)
+    let first: RestoreRequest | undefined
     let number = 0
-    for await (const { replaceClusterId, chunk, chunkCount } of requests) {
-      if (replace === null) {
-        const rejection = await this.findPreconditionFailure(replaceClusterId)
+    for await (const request of requests) {
+      const { chunk, chunkCount } = request
+      if (first === undefined) {
+        const rejection = await this.findPreconditionFailure(request)
         if (rejection !== null) return rejection
-        replace = replaceClusterId
+        first = request
       }
       if (chunkCount !== undefined) {
-        if (chunkCount === number) return await this.activateRestoredTable(number, replace === '')
+        if (chunkCount === number) return await this.finish(first, trial, number)
         return {
           kind: 'invalid',
           reason: `expected ${chunkCount} chunks but received ${number}; nothing was replaced`,
@@ -85,10 +89,10 @@ class RestoreOperation {
           : 'its length is not a multiple of 4 bytes'
       if (problem !== null)
         return { kind: 'invalid', reason: `chunk ${number}: ${problem}; nothing was replaced` }
-      const outcome = await this.proposeWithRetry(
-        restoreChunkEntry(this.restoreId, number, words),
-        () => false,
-      )
+      trial.addChunk(words)
+      const outcome = first.dryRun
+        ? ''
+        : await this.proposeWithRetry(restoreChunkEntry(this.restoreId, number, words), () => false)
       if (outcome !== '') return { kind: 'refused', reason: `nothing was replaced: ${outcome}` }
       number++
     }
@@ -96,24 +100,73 @@ class RestoreOperation {
   }
 
   /** Returns why the restore cannot start, or null if it can. */
-  private async findPreconditionFailure(replace: string): Promise<AdminChangeResult | null> {
+  private async findPreconditionFailure(request: RestoreRequest): Promise<AdminChangeResult | null> {
     const { store } = this
-    const leader = await this.leaderRedirectMessage()
+    const { replaceClusterId: replace, coverage, dryRun } = request
+    const leader = dryRun ? '' : await this.leaderRedirectMessage()
     if (leader !== '') return { kind: 'refused', reason: leader }
     // Bootstrap sets the hash key, so swarms that are stored before it could not be found.
     if (store.clusterId === '') return { kind: 'refused', reason: 'the cluster is starting; try again' }
-    if (replace !== '' && replace !== clusterIdOf(store))
+    if (replace !== '' && replace !== store.clusterId)
       return {
         kind: 'invalid',
         reason: `${replace} is not the ID of this cluster (see skep ctl status); nothing was replaced`,
       }
-    if (replace === '' && store.torrentCount > 0)
+    if (store.torrentCount === 0) return null
+    if (
+      coverage === BackupCoverage.PARTIAL ||
+      (coverage !== BackupCoverage.COMPLETE && this.routes.shards().length > 1)
+    )
+      return {
+        kind: 'invalid',
+        reason: `the backup ${coverage === BackupCoverage.PARTIAL ? 'has' : 'may have'} only some shards, and would delete the torrents of the others; nothing was replaced. Restore the result of skep ctl snapshot merge with the backups of all its shards`,
+      }
+    if (replace === '')
       return {
         kind: 'conflict',
         reason:
           'the restore would replace existing torrents; confirm it with the cluster ID from skep ctl status',
       }
     return null
+  }
+
+  /** Checks the uploaded backup, activates it unless this is a dry run, and checks the result. */
+  private async finish(
+    request: RestoreRequest,
+    trial: RestoreTrial,
+    chunkCount: number,
+  ): Promise<AdminChangeResult> {
+    const { routes, store } = this
+    const haveSlotsMoved = (): boolean =>
+      routes.pendingMoves().length > 0 || routes.owners().join() !== this.ownersAtStart
+    if (haveSlotsMoved())
+      return {
+        kind: 'refused',
+        reason: 'slots are moving between shards; nothing was replaced, so try again afterwards',
+      }
+    if (trial.hasOtherSlots && !request.ownSlotsOnly)
+      return {
+        kind: 'invalid',
+        reason:
+          'the backup has torrents of other shards; nothing was replaced. Send it to every shard with own_slots_only',
+      }
+    const shortfall = trial.finish()
+    if (shortfall !== '')
+      return {
+        kind: 'full',
+        reason: `the table has no room for ${shortfall} of the backup; nothing was replaced. Add a shard, or restore into a new cluster with more --memory`,
+      }
+    if (request.dryRun) return { kind: 'done' }
+    const result = await this.activateRestoredTable(chunkCount, request.replaceClusterId === '')
+    // The settings, the access lists or the slots may have changed since the trial.
+    return result.kind === 'done' &&
+      (haveSlotsMoved() || store.controlWords[CTRL_LAST_RESTORE_SHORTFALL_OFFSET] !== 0)
+      ? {
+          kind: 'conflict',
+          reason:
+            'the cluster changed meanwhile, so only a part of the backup was restored; repeat the restore',
+        }
+      : result
   }
 
   private async activateRestoredTable(chunkCount: number, onlyEmpty: boolean): Promise<AdminChangeResult> {

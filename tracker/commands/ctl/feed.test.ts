@@ -5,6 +5,7 @@ import { type TestContext, test } from 'node:test'
 import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { MB, TestSite } from '../../swarm/accounting/site.case.ts'
+import { shardEntry } from '../../swarm/slots/commands.ts'
 import { CTRL_BOOTSTRAP_OFFSET } from '../../swarm/table/layout.ts'
 import { ctlCommand } from './main.ts'
 
@@ -69,7 +70,7 @@ test('a cursor that is too old, malformed, or from another history is an error',
     return err
   }
   diverged.site.announce({}, { event: 'started' }, { up: 2 })
-  assert.match(await failureOf(diverged, cursor), /restored or recovered/)
+  assert.match(await failureOf(diverged, cursor), /names a transfer that this feed does not have/)
   diverged.site.store.controlWords[CTRL_BOOTSTRAP_OFFSET] = 1
   assert.match(await failureOf(diverged, beginning), /another cluster/)
   assert.match(await failureOf(replica, '17'), /invalid cursor "17"/)
@@ -78,7 +79,29 @@ test('a cursor that is too old, malformed, or from another history is an error',
   const credit = { downloaded: 1, uploaded: 0, seedSeconds: 0, completed: false, ignoredBecause: null }
   while (feed.oldestSequence === 0) feed.append(name, infoHash, credit)
   assert.equal((await replica.root.readTransfers({ cursor, pageSize: 2 })).transfers.length, 2)
-  assert.match(await failureOf(replica, beginning), /too old: 1 transfers after it/)
+  const tooOld = await failureOf(replica, beginning)
+  assert.match(tooOld, /too old: 1 transfers after it/)
+  const resumed = await replica.root.readTransfers({ cursor: /the cursor (\S+)$/m.exec(tooOld)![1]! })
+  assert.deepEqual(resumed, await replica.root.readTransfers({ cursor }))
+})
+
+test('after a loss, a cursor fails once, skips no retained line, and waits at a replica that lags', async (t) => {
+  const [recovered, lagging] = [await startReplica(t), await startReplica(t)]
+  upload(recovered.site, 0, 3)
+  upload(lagging.site, 0, 5)
+  const cursors = (await lagging.feed()).map(({ cursor }) => cursor)
+  recovered.site.applier.apply(shardEntry({ action: 'new epoch', epoch: 1 }))
+  upload(recovered.site, 6, 10)
+  for (const [read, remaining] of [
+    [1, 6],
+    [3, 4],
+    [5, 4],
+  ] as const) {
+    const { err } = await recovered.run(`passkeys feed --cursor ${cursors[read - 1]}`)
+    const cursor = /may be lost.*resume with the cursor (\S+)/.exec(err)![1]!
+    assert.equal((await recovered.feed(cursor)).length, remaining)
+    assert.deepEqual(await lagging.feed(cursor), [])
+  }
 })
 
 test('a hybrid torrent is counted once while it is registered', async (t) => {

@@ -9,7 +9,7 @@ import { ExitError } from '@skep/runtime/command.ts'
 import { describeFileError } from '@skep/runtime/errors.ts'
 import { FAILURE, IO, TEMPORARY, USAGE } from '@skep/runtime/exit-codes.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
-import { Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { BackupCoverage, Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { backupChunksOf, type ClusterClient } from '../../admin/client/client.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { advertisedReplicaAddressOf } from '../../config/validation.ts'
@@ -27,15 +27,17 @@ import {
   verifyBackupFile,
 } from '../../replica/snapshot/backup-file.ts'
 import { prepareDataDir } from '../../replica-thread/data-dir.ts'
+import { findCredentialByNumber } from '../../swarm/credentials/credentials.ts'
 import {
   loadTableFromChunks,
   newRestoredClusterIdentity,
   rehashTable,
 } from '../../swarm/machine/backup-conversion.ts'
 import { resizeTable } from '../../swarm/machine/merge.ts'
+import { TableWriter } from '../../swarm/peers/table.ts'
 import { type RestoreDifference, restoreDifference } from '../../swarm/snapshot/difference.ts'
-import { restoreChunksOf, sortedTorrentOffsets } from '../../swarm/snapshot/restore-chunks.ts'
-import { findRestoreShortfall } from '../../swarm/snapshot/trial.ts'
+import { accountChunksOf, restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
+import { CTRL_HASH_KEY_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { randomHashKey, shardOfBackup } from './shard-backup.ts'
 import { atShard, findShardLeaders, hasOtherShards } from './shard-leaders.ts'
@@ -48,7 +50,6 @@ import type { CtlContext } from './subcommand.ts'
 const FREE_DISK_TO_BACKUP_SIZE_RATIO = 3
 /** Maximum number of torrents for which the restore preview lists the peers that would be removed. */
 const MAX_TORRENTS_IN_PREVIEW = 10
-const TORRENTS_PER_LOCATE_CALL = 2000
 const CREDENTIALS_NOT_RESTORED_WARNING =
   'warning: a running cluster keeps its own passkeys, client keys and tokens, and all others are invalid in it; ' +
   'to move credentials, restore a backup from --with-credentials into an empty --data-dir'
@@ -104,18 +105,15 @@ async function restoreIntoRunningCluster(
   if (header.hasCredentials || header.clusterId !== targets[0]!.status.raft?.clusterId)
     printToStderr(CREDENTIALS_NOT_RESTORED_WARNING)
   const isEmpty = targets.every((target) => (target.status.table?.torrents ?? 0n) === 0n)
-  if (!isEmpty && (describeMissingShards(header) !== null || shardOfBackup(header) !== 0))
-    throw new ExitError(
-      'nothing was changed: a backup of only some shards would delete the torrents of the others',
-    )
-  const next = await loadBackupTable(file)
+  const { next, coverage } = await loadBackupTable(file, header)
   const current = await Promise.all(
     targets.map((target) =>
       loadTableFromChunks(snapshotChunksInBackup(backupChunksOf(target.client.saveSnapshot({})))),
     ),
   )
   const difference = restoreDifference(current, next, MAX_TORRENTS_IN_PREVIEW)
-  await assertBackupFits(targets, current, next)
+  const upload = { next, coverage, running: current[0]!, isConfirmed: true }
+  await sendToEachShard(targets, { ...upload, dryRun: true })
   const dry = options.dryRun === true || (id === undefined && !isEmpty)
   if (dry && json) printResult({ file, clusterId, replaced: false, ...difference })
   else if (!json) print(describeDifference(difference))
@@ -126,32 +124,12 @@ async function restoreIntoRunningCluster(
     )
   const [obstacle] = targets.flatMap((target) => whyRestoreMustWait(target.status, file) ?? [])
   if (obstacle !== undefined) throw new ExitError(`nothing was changed: ${obstacle}`, TEMPORARY)
-  const now = await replaceSwarmsOf(targets, next, id !== undefined)
+  const now = await sendToEachShard(targets, { ...upload, dryRun: false, isConfirmed: id !== undefined })
   await shards?.assertNoSlotMoved('their torrents may not be restored, so repeat the restore')
   printResult(
     { file, clusterId, replaced: true, ...difference, ...now },
     `restore complete: the cluster now has ${formatCount(now.torrents, 'torrent')} and ${formatCount(now.peers, 'peer')}`,
   )
-}
-
-/** Tries the restore on a copy of each target's table. `current` has these tables in the same order. */
-async function assertBackupFits(targets: readonly RestoreTarget[], current: readonly Store[], next: Store) {
-  const owners: number[] = []
-  const offsets = sortedTorrentOffsets(next)
-  for (let first = 0; targets.length > 1 && first < offsets.length; first += TORRENTS_PER_LOCATE_CALL) {
-    const hashes = offsets
-      .slice(first, first + TORRENTS_PER_LOCATE_CALL)
-      .map((k) => new Uint8Array(next.torrentRecords.buffer, k * 4, 20))
-    owners.push(...(await targets[0]!.client.locateTorrent({ infoHash: Buffer.concat(hashes) })).shards)
-  }
-  for (const [i, { id }] of targets.entries()) {
-    const own = offsets.filter((_, n) => (owners[n] ?? id) === id)
-    const shortfall = findRestoreShortfall(rehashTable(current[i]!, randomHashKey()), next, own)
-    if (shortfall !== null)
-      throw new ExitError(
-        `nothing was changed: ${targets.length === 1 ? 'the cluster' : `shard ${id}`} has no room for ${shortfall} of the backup; add a shard, or restore into a new cluster with more --memory`,
-      )
-  }
 }
 
 function whyRestoreMustWait({ raft, disk }: StatusResponse, file: string): string | null {
@@ -164,12 +142,24 @@ function whyRestoreMustWait({ raft, disk }: StatusResponse, file: string): strin
     : `the leader's disk has ${formatSize(free)} free, but the restore temporarily needs ${formatSize(requiredBytes)}`
 }
 
-/** Sends the whole table to each shard in turn, which keeps the torrents of its own slots. */
-async function replaceSwarmsOf(targets: readonly RestoreTarget[], next: Store, isConfirmed: boolean) {
+type Upload = {
+  /** The backup's table. */
+  readonly next: Store
+  readonly coverage: BackupCoverage
+  /** The table of shard 0, for its passkeys. */
+  readonly running: Store
+  readonly isConfirmed: boolean
+  readonly dryRun: boolean
+}
+
+/** Sends the whole table to each shard in turn, which checks it and keeps the torrents of its own slots. */
+async function sendToEachShard(targets: readonly RestoreTarget[], upload: Upload) {
   const total = { torrents: 0, peers: 0 }
   for (const [i, { id, client, status }] of targets.entries()) {
-    const call = client.restoreSwarms(restoreRequestsOf(next, isConfirmed ? status.raft!.clusterId : ''))
-    const note = `; ${i} of ${targets.length} shards were restored before, so repeat the restore`
+    const call = client.restoreSwarms(restoreRequestsOf(upload, status.raft?.clusterId ?? ''))
+    const note = upload.dryRun
+      ? ''
+      : `; ${i} of ${targets.length} shards were restored before, so repeat the restore`
     const { torrents, peers } = await (targets.length === 1 ? call : atShard(id, call, note))
     total.torrents += Number(torrents)
     total.peers += Number(peers)
@@ -178,18 +168,36 @@ async function replaceSwarmsOf(targets: readonly RestoreTarget[], next: Store, i
 }
 
 /** Loads a backup's table. A backup omits the hash key, so lookups need a table rehashed with a known one. */
-async function loadBackupTable(file: string): Promise<Store> {
+async function loadBackupTable(file: string, header: BackupHeader) {
   const table = await loadTableFromChunks(snapshotChunksInBackup(readFileAsStream(file)))
-  return rehashTable(table, randomHashKey())
+  const next = rehashTable(table, randomHashKey())
+  if (describeMissingShards(header) !== null || shardOfBackup(header) !== 0)
+    return { next, coverage: BackupCoverage.PARTIAL }
+  // Only a file that `skep ctl` saved or merged has a hash key. A scheduled backup has a single shard.
+  const isUnknown = header.isRelease05 && table.controlWords[CTRL_HASH_KEY_OFFSET] === 0
+  return { next, coverage: isUnknown ? BackupCoverage.UNSPECIFIED : BackupCoverage.COMPLETE }
 }
 
-async function* restoreRequestsOf(store: Store, replaceClusterId: string) {
+async function* restoreRequestsOf(
+  { next, running, coverage, isConfirmed, dryRun }: Upload,
+  clusterId: string,
+) {
+  const fields = { replaceClusterId: isConfirmed ? clusterId : '', coverage, dryRun, ownSlotsOnly: true }
+  // In another cluster, the number of a passkey may belong to another user.
+  const isNotAnotherUser = (passkey: number): boolean =>
+    [undefined, findCredentialByNumber(next, passkey)?.name].includes(
+      findCredentialByNumber(running, passkey)?.name,
+    )
   let chunkCount = 0
-  for (const chunk of restoreChunksOf(store)) {
-    yield { replaceClusterId, chunk: new Uint8Array(chunk.buffer) }
-    chunkCount++
-  }
-  yield { replaceClusterId, chunkCount }
+  for (const chunks of [
+    restoreChunksOf(next),
+    accountChunksOf(new TableWriter(next).accounting, isNotAnotherUser),
+  ])
+    for (const chunk of chunks) {
+      yield { ...fields, chunk: new Uint8Array(chunk.buffer) }
+      chunkCount++
+    }
+  yield { ...fields, chunkCount }
 }
 
 function describeDifference({ removed, added, kept, torrents, examples }: RestoreDifference): string {

@@ -37,6 +37,8 @@ export type BackupHeader = {
   /** With shards only: the cluster ID of shard 0, and the shards whose torrents the file lacks. */
   readonly deploymentId?: string
   readonly missingShards?: readonly number[]
+  /** True for a file of release 0.5.0, which does not record whether there were other shards. */
+  readonly isRelease05?: boolean
 }
 
 /** Returns a message if the backup lacks the torrents of some shards, or else null. */
@@ -231,7 +233,7 @@ const convertOldHeader = ({
   ...header
 }: BackupHeader & { birth: Record<string, unknown> }): BackupHeader => {
   const { level, hashSeed: _hashSeed, ...record } = birth
-  return { ...header, bootstrapRecord: { ...record, clusterVersion: level } }
+  return { ...header, isRelease05: true, bootstrapRecord: { ...record, clusterVersion: level } }
 }
 
 export type RestoreOptions = {

@@ -15,26 +15,39 @@ import type { ShardChannels } from '../transport/channels.ts'
 export type FeedPage = {
   readonly startCursor: string
   readonly transfers: readonly (Transfer & { readonly cursor: string })[]
+  /** Set if transfers are missing between the requested cursor and `startCursor`. */
+  readonly gap?: FeedGap
 }
-/** Reads one shard's feed. A cursor is `CLUSTER-SEQUENCE-CHECKSUM` in hex, or ''. Throws a `ConnectError`. */
+type FeedGap = { readonly reason: string; readonly code: Code }
+/** Reads one shard's feed. A cursor is `FEED-SEQUENCE-CHECKSUM` in hex, or ''. Throws a `ConnectError`. */
 export type ReadFeed = (store: Store, cursor: string, limit: number) => FeedPage
 
 type Usage = Pick<Credential, 'peers' | 'announces' | 'downloadedBytes' | 'uploadedBytes' | 'seenSecondsAgo'>
 type UsageRequest = { readonly serials: string; readonly numbers: readonly number[] }
 type FeedRequest = { readonly cursor: string; readonly limit: number }
 type FeedResponse =
-  | {
-      readonly startCursor: string
+  | (Omit<FeedPage, 'transfers'> & {
       readonly transfers: (Omit<FeedPage['transfers'][number], 'infoHash'> & { infoHash: string })[]
-    }
+    })
   | { readonly code: Code; readonly message: string }
 
 const USAGE_SERVICE = 'credential-usage'
 const FEED_SERVICE = 'transfer-feed'
-const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8}-[\da-f]{1,13}-[\da-f]{1,8})?$/
+const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8,16}-[\da-f]{1,13}-[\da-f]{1,8})?$/
 
 const cursorAt = (clusterId: string, sequence: number): string =>
   `${clusterId.slice(0, 8)}-${sequence.toString(16)}-0`
+
+export const gapOfOldCursor = (missed: number): FeedGap => ({
+  reason: `the cursor is too old: ${missed} transfers after it are no longer retained`,
+  code: Code.OutOfRange,
+})
+
+const gapError = ({ reason, code }: FeedGap, resumeCursor: string): ConnectError =>
+  new ConnectError(`${reason}. Keep your sums, and resume with the cursor ${resumeCursor}`, code)
+
+const formatPositions = (positions: Map<number, string>): string =>
+  Array.from(positions, ([serial, at]) => (serial === 0 ? at : `${serial}_${at}`)).join('.')
 
 export class ShardAccounting {
   private readonly store: Store
@@ -85,12 +98,11 @@ export class ShardAccounting {
     limit: number,
   ): Promise<{ transfers: FeedPage['transfers']; nextCursor: string }> {
     if (!this.routes.isSharded) {
-      const { transfers, startCursor } = this.readFeed(this.store, cursor, limit)
+      const { transfers, startCursor, gap } = this.readFeed(this.store, cursor, limit)
+      if (gap) throw gapError(gap, startCursor)
       return { transfers, nextCursor: transfers.at(-1)?.cursor ?? startCursor }
     }
     const positions = this.positionsOf(cursor)
-    const format = (): string =>
-      Array.from(positions, ([serial, at]) => (serial === 0 ? at : `${serial}_${at}`)).join('.')
     const shards = this.routes.shards()
     const transfers: FeedPage['transfers'][number][] = []
     // A page can consist of transfers that were already delivered by their origin, so read on after it.
@@ -100,16 +112,23 @@ export class ShardAccounting {
         shards.map((shard) => this.readShardFeed(shard, positions.get(shard.serial)!, share)),
       )
       for (const [i, page] of pages.entries()) positions.set(shards[i]!.serial, page.startCursor)
+      const gap = pages.find((page) => page.gap)?.gap
+      if (gap) throw gapError(gap, formatPositions(positions))
       hasAdvanced = pages.some((page) => page.transfers.length > 0)
       // Shard 0 comes last, so that its copies of a retiring shard's transfers are the ones that are skipped.
       for (const [i, page] of [...pages.entries()].reverse())
         for (const transfer of page.transfers) {
           if (transfers.length === limit) break
+          const missed = this.advanceOrigin(positions, transfer)
+          if (missed > 0) {
+            const resume = this.positionsOf(cursor).set(transfer.origin!.serial, '')
+            throw gapError(gapOfOldCursor(missed), formatPositions(resume))
+          }
           positions.set(shards[i]!.serial, transfer.cursor)
-          if (this.advanceOrigin(positions, transfer)) transfers.push({ ...transfer, cursor: format() })
+          if (missed === 0) transfers.push({ ...transfer, cursor: formatPositions(positions) })
         }
     }
-    return { transfers, nextCursor: format() }
+    return { transfers, nextCursor: formatPositions(positions) }
   }
 
   /** Returns the position in each shard's feed by the shard's serial. '' is the oldest retained transfer. */
@@ -133,21 +152,18 @@ export class ShardAccounting {
     return positions
   }
 
-  /** Advances the position of a handed-over transfer's origin. Returns false if it was already delivered. */
-  private advanceOrigin(positions: Map<number, string>, { origin }: Transfer): boolean {
-    if (origin === undefined) return true
+  /**
+   * Advances the position of a handed-over transfer's origin, if the transfer is the next one. Returns the number
+   * of transfers that are missing before it, which is negative if it was already delivered.
+   */
+  private advanceOrigin(positions: Map<number, string>, { origin }: Transfer): number {
+    if (origin === undefined) return 0
     const position = positions.get(origin.serial) || cursorAt('0'.repeat(8), origin.sequence)
     const next = Number.parseInt(position.split('-')[1]!, 16)
     // The transfer has its sequence number modulo 2^31.
     const missed = ((origin.sequence - next) << 1) >> 1
-    if (missed > 0)
-      throw new ConnectError(
-        `the cursor is too old: ${missed} transfers of a removed shard are no longer retained. ` +
-          'Correct the totals with skep ctl passkeys list, and read the feed again without a cursor',
-        Code.OutOfRange,
-      )
     if (missed === 0) positions.set(origin.serial, cursorAt(position, next + 1))
-    return missed === 0
+    return missed
   }
 
   private async readShardFeed({ id }: ShardInfo, cursor: string, limit: number): Promise<FeedPage> {

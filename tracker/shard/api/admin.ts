@@ -112,7 +112,10 @@ export class ShardAdmin {
    */
   async change(request: AdminRequest): Promise<{ moves: SlotMove[] }> {
     try {
-      if (!this.routes.isSharded) return { moves: handleRequestWithoutShards(request) }
+      if (!this.routes.isSharded) {
+        if (request.action === 'add') await this.assertReplicaPortIsOpen()
+        return { moves: handleRequestWithoutShards(request) }
+      }
       this.requireTopology()
       const { moves, topologyVersion } = await this.caller.callLeader(CONFIG_SHARD, 'admin', request)
       await this.awaitTopology(topologyVersion)
@@ -130,22 +133,18 @@ export class ShardAdmin {
 
   locate(infoHash: Uint8Array): MessageInitShape<typeof proto.LocateTorrentResponseSchema> {
     const { routes } = this
-    if (infoHash.length === 0 || infoHash.length % INFO_HASH_BYTES !== 0)
+    if (infoHash.length !== INFO_HASH_BYTES)
       throw new ConnectError(
         `info_hash must have ${INFO_HASH_BYTES} bytes, not ${infoHash.length}`,
         Code.InvalidArgument,
       )
     if (!routes.isSharded) return { shard: CONFIG_SHARD }
     const topology = this.requireTopology()
-    const words = toWords(infoHash)
-    const shards = Array.from({ length: words.length / 5 }, (_, i) =>
-      routes.ownerOf(routes.slotOf(words, i * 5)),
-    )
-    const slot = routes.slotOf(words, 0)
+    const slot = routes.slotOf(toWords(infoHash), 0)
     const shard = routes.ownerOf(slot)
     const move = topology.plan.find(({ to, slots }) => to !== shard && slots.includes(slot))
     const addresses = [...(findShard(topology, shard)?.addresses ?? [])]
-    return { slot, shard, shards, addresses, ...(move === undefined ? {} : { movingTo: move.to }) }
+    return { slot, shard, addresses, ...(move === undefined ? {} : { movingTo: move.to }) }
   }
 
   /** Returns the leader of shard 0, or null if there are no other shards or it is unreachable. */
@@ -161,6 +160,15 @@ export class ShardAdmin {
     const where = leader?.controlAddress ? ` through its control API at ${leader.controlAddress}` : ''
     const advice = leader ? `send the request to ${leader.name}${where}` : 'retry there once it has a leader'
     return `only shard 0 changes the configuration: ${advice}`
+  }
+
+  private async assertReplicaPortIsOpen(): Promise<void> {
+    const { name, raft } = create(proto.StatusResponseSchema, await this.readStatus())
+    if (raft?.members.every(({ address }) => address === ''))
+      throw new ShardRequestError(
+        'precondition',
+        `no shard can reach this tracker, because it runs alone and has no replica port; restart it with --initial-members ${name}=HOST:5560 --network-key-file DATA-DIR/network.key, which keeps its data`,
+      )
   }
 
   private async describeOnlyShard(): Promise<ShardMessage> {

@@ -180,7 +180,7 @@ export class Coordinator {
       for (const { to, slots } of moves)
         for (const slot of slots)
           slotWords.push(slot, (((node.routes.slotWords()[slot]! >> EPOCH_SHIFT) + 2) << EPOCH_SHIFT) | to)
-      return next
+      return { ...next, lostShardCount: (topology.lostShardCount ?? 0) + lost.length }
     }, slotWords)
     return moves
   }

@@ -100,7 +100,7 @@ export class Accounting extends Accounts {
   readonly hybridPairs: HybridPairs
   private readonly peers: PasskeyPeers
   readonly ledger: SessionLedger
-  private readonly feed: TransferFeed
+  readonly feed: TransferFeed
   private readonly credentialsAsFloat64: Float64Array<SharedArrayBuffer>
   private readonly sessionKey = new Int32Array(SESSION_KEY_WORDS)
 
@@ -264,7 +264,7 @@ export class Accounting extends Accounts {
           this.idleBucketsOf(a) === 0
     if (hasCredit || !isRepeat) this.addTrafficToPasskey(r, credit.downloaded, credit.uploaded)
     const C = store.credentialRecords
-    if (hasCredit && (C[r + CREDENTIAL_KIND_OFFSET]! & 0xff) === KIND_PASSKEY) {
+    if (hasCredit && !credit.mayBeDelivered && (C[r + CREDENTIAL_KIND_OFFSET]! & 0xff) === KIND_PASSKEY) {
       const name = r + CREDENTIAL_NAME_OFFSET
       this.feed.append(C.subarray(name, name + MAX_CREDENTIAL_NAME_BYTES / 4), infoHash, credit)
       this.ledger.countFeedLine(sessionKey[0]!)
@@ -437,11 +437,7 @@ export class Accounting extends Accounts {
     const theirs = new Int32Array(from.buffers.trafficAccounts)
     for (let number = 1; number <= from.controlWords[ACCOUNT_HIGH_WATER_OFFSET]!; number++) {
       const b = this.accountOffsetOf(number)
-      if (
-        theirs[b + ACCOUNT_PASSKEY_OFFSET] === 0 ||
-        credentialOffsetOf(this.store, theirs[b + ACCOUNT_PASSKEY_OFFSET]!) < 0
-      )
-        continue
+      if (theirs[b + ACCOUNT_PASSKEY_OFFSET] === 0) continue
       const a = this.allocateAccount()
       this.accountWords.set(theirs.subarray(b + 1, b + ACCOUNT_WORDS), a + 1)
       this.linkIntoHashChain(a)
@@ -464,10 +460,14 @@ export class Accounting extends Accounts {
     return A.slice(a, a + ACCOUNT_WORDS).fill(this.idleBucketsOf(a), 0, 1)
   }
 
-  /** Stores accounts from `exportAccount`. Returns false if they do not fit. */
+  /** Stores accounts from `exportAccount`, except for clients that have one. Returns false if they do not fit. */
   importAccounts(accounts: Int32Array): boolean {
     const A = this.accountWords
+    const announce = new Int32Array(ANNOUNCE_PASSKEY_OFFSET + 1)
     for (let at = 0; at < accounts.length; at += ACCOUNT_WORDS) {
+      announce.set(accounts.subarray(at + ACCOUNT_INFO_HASH_OFFSET, at + ACCOUNT_PEER_ID_HASH_OFFSET))
+      announce[ANNOUNCE_PASSKEY_OFFSET] = accounts[at + ACCOUNT_PASSKEY_OFFSET]!
+      if (this.findAccount(announce, 0, accounts[at + ACCOUNT_PEER_ID_HASH_OFFSET]!) >= 0) continue
       const a = this.allocateAccount()
       if (a < 0) return false
       A.set(accounts.subarray(at + 1, at + ACCOUNT_WORDS), a + 1)

@@ -16,6 +16,8 @@
 // The checksum lets a reader detect a record that is being overwritten, or is not yet loaded from a snapshot.
 
 import {
+  CTRL_FEED_LENGTH_AT_LOSS_OFFSET,
+  CTRL_FEED_LOSSES_OFFSET,
   CTRL_TRANSFER_FEED_LENGTH_OFFSET,
   TRANSFER_FEED_RECORD_WORDS as RECORD_WORDS,
   transferFeedCapacity,
@@ -72,6 +74,21 @@ export class TransferFeed {
   /** Sequence number of the oldest retained record. */
   get oldestSequence(): number {
     return Math.max(0, this.length - this.capacity)
+  }
+
+  /** Number of forced recoveries and forced removals of shards, each of which may have lost records. */
+  get lossCount(): number {
+    return this.store.controlWords[CTRL_FEED_LOSSES_OFFSET]!
+  }
+
+  get lengthAtLastLoss(): number {
+    return this.store.controlAsFloat64[CTRL_FEED_LENGTH_AT_LOSS_OFFSET / 2]!
+  }
+
+  /** Makes every existing cursor fail once. Replica thread only. */
+  recordLoss(): void {
+    this.store.controlAsFloat64[CTRL_FEED_LENGTH_AT_LOSS_OFFSET / 2] = this.length
+    this.store.controlWords[CTRL_FEED_LOSSES_OFFSET]!++
   }
 
   /** Appends a record. `name` has eight words and `infoHash` five. Replica thread only. */

@@ -9,6 +9,8 @@ import { rehashTable } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { allocateTableBuffers, maxTrafficAccounts, tableLimitsForMemory } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
+import { loadTableFromChunks, newRestoredClusterIdentity } from '../machine/backup-conversion.ts'
+import { resizeTable } from '../machine/merge.ts'
 import { TransferFeed } from './feed.ts'
 import { bootstrappedStore, MB, SMALL_LIMITS, type TestAnnounce, TestSite } from './site.case.ts'
 
@@ -198,6 +200,20 @@ test('one passkey holds at most a quarter of the sessions, and a forgotten clien
   site.advanceSeconds(300)
   site.announce({}, { ...START, down: 4 }, stop(6), START)
   assert.equal(site.totalsOf('ada').down, share + 2)
+})
+
+test('a forgotten client is not credited again in a new cluster with another capacity', async () => {
+  const site = new TestSite()
+  site.announce({}, START, { down: 4 })
+  site.advanceSeconds(130)
+  site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
+  for (let peerId = 2; peerId < 200; peerId++) site.announce({ peerId }, START)
+  site.advanceSeconds(300)
+  const resized = resizeTable(site.store, 16 << 20, [5, 6, 7, 8])
+  const chunks = newRestoredClusterIdentity(new Int32Array(10).fill(7), resized).convertChunks(ReadableStream.from([]))
+  const restored = new TestSite(await loadTableFromChunks(chunks))
+  restored.announce({}, { down: 6 }, START)
+  assert.equal(restored.totalsOf().down, 4)
 })
 
 test('eight passkeys that open all the sessions they can do not stop accounting for another', () => {

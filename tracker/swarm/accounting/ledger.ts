@@ -24,6 +24,7 @@ import { CREDENTIAL_FEED_LINES_OFFSET, credentialOffsetOf } from '../credentials
 import { hashPeerIdentity } from '../table/change.ts'
 import {
   accountsThatFitInMemory,
+  CTRL_LOST_SESSIONS_UNTIL_OFFSET,
   CTRL_SESSION_SWEEP_CURSOR_OFFSET,
   CTRL_SETTINGS_OFFSET,
   sessionTableLayout,
@@ -49,8 +50,10 @@ const SESSION_FLAGS = [
   'hasProgressed',
   'hasUncertainOwner',
   'hasCompleted',
+  'isRolledBack',
 ] as const
 const STOPPED_OR_SUPERSEDED_MASK = 3
+const ROLLED_BACK_MASK = 32
 
 /** How long the session of a silent client is retained. */
 const UNFINISHED_SESSION_RETENTION_SECONDS = 7 * 86_400
@@ -112,10 +115,11 @@ export class SessionLedger {
     const credit = applyReport(sessions, report, {
       mayOpenSession: room > 0,
       mayHaveBeenForgotten:
-        table.words[4 * capacity + 1] !== 0 &&
-        [0, 1].some((filter) =>
-          this.forgottenBitsOf(filter, key, 0).every((bit) => (table.words[bit >>> 5]! & (1 << bit)) !== 0),
-        ),
+        this.lostSessionSeconds > 0 ||
+        (table.words[4 * capacity + 1] !== 0 &&
+          [0, 1].some((filter) =>
+            this.forgottenBitsOf(filter, key, 0).every((bit) => (table.words[bit >>> 5]! & (1 << bit)) !== 0),
+          )),
       maxSeedGapSeconds: wasInSwarm ? this.maxCommitGapSeconds : 0,
     })
     sessions.forEach((session, i) => {
@@ -123,6 +127,29 @@ export class SessionLedger {
       this.writeSession(records[i] ?? table.insert(key, 0), session)
     })
     return credit
+  }
+
+  /** The remaining time for which every client counts as possibly forgotten. */
+  get lostSessionSeconds(): number {
+    const { controlWords, timeMs } = this.store
+    return Math.max(0, controlWords[CTRL_LOST_SESSIONS_UNTIL_OFFSET]! - Math.floor(timeMs / 1000))
+  }
+
+  /** Records that unknown sessions were lost, for as long as they would have been retained. */
+  recordLostSessions(seconds = UNFINISHED_SESSION_RETENTION_SECONDS): void {
+    if (seconds > this.lostSessionSeconds)
+      this.store.controlWords[CTRL_LOST_SESSIONS_UNTIL_OFFSET] = this.store.timeMs / 1000 + seconds
+  }
+
+  /** Records that the table has returned to an earlier state, by a restore or a forced recovery. */
+  recordRollback(): void {
+    const { table } = this
+    this.recordLostSessions()
+    for (let number = 0; number < table.highWaterMark; number++) {
+      const record = table.offsetOf(number)
+      table.copyBeforeWrite(record + FLAGS_OFFSET, 1)
+      if (table.words[record + 1] !== 0) table.words[record + FLAGS_OFFSET]! |= ROLLED_BACK_MASK
+    }
   }
 
   /**
@@ -310,6 +337,7 @@ export class SessionLedger {
       hasProgressed: (flags & 4) !== 0,
       hasUncertainOwner: (flags & 8) !== 0,
       hasCompleted: (flags & 16) !== 0,
+      isRolledBack: (flags & ROLLED_BACK_MASK) !== 0,
     }
   }
 

@@ -68,6 +68,8 @@ export type Session = ByteTotals & {
    */
   hasUncertainOwner: boolean
   hasCompleted: boolean
+  /** True if a restore or a recovery may have undone later reports, which a site has received. */
+  isRolledBack: boolean
 }
 
 /** What one announce adds to a user's statistics for a torrent. */
@@ -76,6 +78,8 @@ export type Credit = ByteTotals & {
   completed: boolean
   /** Why reported bytes were ignored, or null. A `stale` report is covered by a later one. */
   ignoredBecause: 'stale' | 'implausible' | 'full' | null
+  /** True if it counts from a session that was rolled back, so that the feed may have delivered it before. */
+  mayBeDelivered?: boolean
 }
 
 export type SessionLimits = {
@@ -114,6 +118,7 @@ function newSession(report: Report, baseline: ByteTotals): Session {
     hasProgressed: false,
     hasUncertainOwner: false,
     hasCompleted: false,
+    isRolledBack: false,
   }
 }
 
@@ -245,6 +250,8 @@ class SessionUpdate {
     const mayBeForgottenClient =
       this.limits.mayHaveBeenForgotten && !own.some((session) => this.isKnownTo(session))
     const session = candidates.length > 0 ? highestOf(candidates) : this.openWithoutFirstAnnounce(own)
+    if (candidates.length > 0 ? session!.isRolledBack : own.some(({ isRolledBack }) => isRolledBack))
+      this.credit.mayBeDelivered = true
     if (session !== null) this.advance(session, candidates.length === 0)
     if (mayBeForgottenClient) Object.assign(this.credit, NO_BYTES)
   }
@@ -336,6 +343,7 @@ class SessionUpdate {
       session.changedAt = report.now
     }
     if (credit.downloaded > 0 && report.left < session.left) session.hasProgressed = true
+    if (credit.ignoredBecause === null) session.isRolledBack = false
     session.left = Math.min(session.left, report.left)
     session.seenAt = report.now
     // The session is still running, so its spare starts were duplicates.

@@ -62,6 +62,7 @@ import {
   CTRL_INDEX_LOG2_SIZE_OFFSET,
   CTRL_LAST_BATCH_PER_MEMBER_OFFSET,
   CTRL_LAST_RESTORE_ID_OFFSET,
+  CTRL_LAST_RESTORE_SHORTFALL_OFFSET,
   CTRL_MAGIC_OFFSET,
   CTRL_TIME_BUCKET_OFFSET,
   MAX_BATCH_TRACKED_MEMBERS,
@@ -434,7 +435,9 @@ export class EntryApplier {
     if (chunks === 0 && (low !== lastLow || high !== lastHigh)) restoreStaging.clear()
     else if (!restoreStaging.hasAllChunksOfRestore(low, high, chunks)) return
     if (!onlyEmpty || store.torrentCount === 0) {
-      replaceSwarms(this.tableWriter, () => restoreStaging.readStagedChunks())
+      store.controlWords[CTRL_LAST_RESTORE_SHORTFALL_OFFSET] = replaceSwarms(this.tableWriter, () =>
+        restoreStaging.readStagedChunks(),
+      )
       store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET] = low
       store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET + 1] = high
     }

@@ -2,6 +2,7 @@
 // on request, and its table is rebuilt so that the layout does not reveal the hash key. A cluster
 // bootstrapped from a backup gets a new ID, new hash and connection ID keys, and empty batch numbers.
 
+import { SessionLedger } from '../accounting/ledger.ts'
 import { CONNECTION_ID_KEY_STATE_WORDS } from '../credentials/connection-id.ts'
 import { withCredentialHashesZeroed } from '../credentials/issuer.ts'
 import type { BootstrapRecord, HashKey } from '../entries/entry.ts'
@@ -153,8 +154,11 @@ export function newRestoredClusterIdentity(words: Int32Array, table: Store): Res
       const { shard: _shard, ...unsharded } = original as BootstrapRecord
       return { ...unsharded, clusterId, idKey, hashKey, clusterVersion, limits: table.buffers.limits }
     },
-    convertChunks: () =>
-      snapshotWithNewClusterId(takeSnapshot(rehashTable(table, hashKey)).chunks(), clusterId, idKey),
+    convertChunks: () => {
+      const restored = rehashTable(table, hashKey)
+      new SessionLedger(restored).recordRollback()
+      return snapshotWithNewClusterId(takeSnapshot(restored).chunks(), clusterId, idKey)
+    },
   }
 }
 

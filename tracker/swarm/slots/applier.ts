@@ -10,10 +10,10 @@
 
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import * as layout from '../../swarm/table/layout.ts'
-import type { HandOverCommand, ImportCommand, MergeCommand, ShardCommand } from './commands.ts'
+import type { HandOverCommand, ImportCommand, MergeCommand, NewEpochCommand, ShardCommand } from './commands.ts'
 import { applyConfigCommand, startConfigEpoch } from './config.ts'
 import { applyHandOver } from './hand-over.ts'
-import { ALL_SLOTS } from './ring/ring.ts'
+import { ALL_SLOTS, CONFIG_SHARD } from './ring/ring.ts'
 import { EPOCH_SHIFT, FROZEN_FLAG, type ShardRoutes } from './ring/routes.ts'
 import { findShard, isCurrentShard, type Migration } from './ring/topology.ts'
 import { importChunk, purgeRecords } from './slot-data.ts'
@@ -42,7 +42,7 @@ export class ShardApplier {
 
   apply(command: ShardCommand, payload: Int32Array): void {
     if (command.action === 'merge') this.merge(command, payload)
-    else if (command.action === 'new epoch') startConfigEpoch(this.table.store, command)
+    else if (command.action === 'new epoch') this.startEpoch(command)
     else if (this.routes.topology() === null) return
     else if (command.action === 'freeze') this.freeze(command.migration)
     else if (command.action === 'release') this.finishOutgoing(command.attempt, true)
@@ -53,15 +53,28 @@ export class ShardApplier {
     else applyConfigCommand(this.table, command, payload)
   }
 
+  private startEpoch(command: NewEpochCommand): void {
+    const { store, accounting } = this.table
+    startConfigEpoch(store, command)
+    // Only a forced recovery starts an epoch without a shard that is ahead.
+    if (command.ahead !== undefined) return
+    accounting.ledger.recordRollback()
+    accounting.feed.recordLoss()
+  }
+
   private merge(news: MergeCommand, slots: Int32Array): void {
     const { routes, controlWords: c } = this
-    const { store } = this.table
+    const { store, accounting } = this.table
     const state = routes.state()
     const topology =
       (news.topology?.version ?? 0) > (state.topology?.version ?? 0) ? news.topology! : state.topology
     const self = findShard(topology, routes.localShard)
     const isMember = self?.clusterId === store.clusterId && self.phase !== 'removed'
     if (!isMember && state.topology === null) return
+    if (state.topology !== null && topology!.lostShardCount! > (state.topology.lostShardCount ?? 0)) {
+      accounting.ledger.recordLostSessions()
+      if (routes.localShard === CONFIG_SHARD) accounting.feed.recordLoss()
+    }
     if ((news.sharedTimeMs ?? 0) > store.sharedTimeMs)
       store.controlAsFloat64[layout.CTRL_SHARED_CLOCK_LEAD_OFFSET / 2] = news.sharedTimeMs! - store.timeMs
     routes.update(() => {

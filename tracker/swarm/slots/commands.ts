@@ -22,7 +22,7 @@ export type MergeCommand = {
 }
 
 /** What the payload of an imported chunk holds (slot-data.ts). */
-export type ChunkKind = 'swarms' | 'accounts' | 'sessions'
+export type ChunkKind = 'swarms' | 'accounts' | 'sessions' | 'lost sessions'
 
 export type ImportCommand = {
   readonly action: 'import'

@@ -92,6 +92,8 @@ export function* exportSlots(
   }
   for (const words of writer.flushChunk()) yield { kind: 'swarms', words }
   const { ledger } = accounting
+  if (ledger.lostSessionSeconds > 0)
+    yield { kind: 'lost sessions', words: Int32Array.of(ledger.lostSessionSeconds) }
   const parts = [
     ['accounts', accounting.accountHighWaterMark, (n: number) => accounting.exportAccount(n, isSelected)],
     ['sessions', ledger.table.highWaterMark, (n: number) => ledger.exportSessions(n, isSelected)],
@@ -110,6 +112,10 @@ export function* exportSlots(
 
 /** Stores a chunk. Returns false if something did not fit, or the table is now too full. */
 export function importChunk(table: TableWriter, kind: ChunkKind, words: Int32Array): boolean {
+  if (kind === 'lost sessions') {
+    table.accounting.ledger.recordLostSessions(words[0])
+    return true
+  }
   if (kind === 'accounts') return table.accounting.importAccounts(words)
   if (kind === 'sessions') return table.accounting.ledger.importSessions(words)
   for (let at = 0; at < words.length; at += chunks.torrentRecordWordCount(words, at))

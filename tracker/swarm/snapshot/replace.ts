@@ -1,9 +1,11 @@
 // Replaces a table's swarms with those in restore chunks (restore-chunks.ts), in one log entry and
 // identically on every member. Readers keep running: each swarm is built beside the old one and swapped in
 // under its seqlock, so none is ever seen half built. Peer ages are relative to this cluster's clock. Peers
-// that have expired under its settings and torrents that its access lists deny are skipped. No other state is
-// changed.
+// that have expired under its settings and torrents that its access lists deny are skipped. Restored peers get
+// their accounts back. No other state is changed.
 
+import { ACCOUNT_INFO_HASH_OFFSET } from '../accounting/accounts.ts'
+import { startRevocationSweep } from '../credentials/record-writer.ts'
 import { rebuildDualStackState } from '../peers/dual-stack.ts'
 import { lifetimeBuckets } from '../peers/expiry.ts'
 import type { TableWriter } from '../peers/table.ts'
@@ -14,6 +16,7 @@ import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../tab
 import { PEER_DETAIL_WORDS } from '../table/change.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import {
+  ACCOUNT_WORDS,
   CTRL_TIME_BUCKET_OFFSET,
   CTRL_TORRENT_HIGH_WATER_OFFSET,
   EXT_DUAL_STACK_LEECHERS_OFFSET,
@@ -32,6 +35,7 @@ import {
 import { freePublication, writePublication } from '../table/publications.ts'
 import type { Store } from '../table/store.ts'
 import {
+  ACCOUNTS_CHUNK_MARKER,
   CONTINUES_TORRENT_FLAG,
   HAS_DETAILS_FLAG,
   PEER_AGE_MASK,
@@ -55,32 +59,48 @@ const IPV6_SETS_OFFSET = 4
 
 /**
  * Replaces all swarms. Each call of `chunks` must iterate from the first chunk. The chunks were validated
- * before they were proposed (restore-chunks.ts).
+ * before they were proposed (restore-chunks.ts). Returns how many torrents, peers and publications did not fit.
  */
-export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>): void {
+export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>): number {
+  let shortfall = buildSwarms(table, chunks)
+  if (shortfall > 0) {
+    // The old swarms were in the way. Without them, the table has as much room as in the trial (trial.ts).
+    buildSwarms(table, () => [])
+    shortfall = buildSwarms(table, chunks)
+  }
+  // The backup may have peers of passkeys that were revoked after it was taken.
+  startRevocationSweep(table.store)
+  table.store.incrementCounter('restores')
+  return shortfall
+}
+
+function buildSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>): number {
+  const refusalsBefore = refusalCountOf(table.store)
   const plan = new RestorePlan(table)
-  for (const chunk of chunks()) forEachRecord(chunk, (at) => plan.countPeersOfBackupRecord(chunk, at))
+  for (const chunk of chunks()) {
+    forEachRecord(chunk, (at) => plan.countPeersOfBackupRecord(chunk, at))
+    for (let at = 1; chunk[0] === ACCOUNTS_CHUNK_MARKER && at < chunk.length; at += ACCOUNT_WORDS)
+      if (plan.isRestored(chunk, at + ACCOUNT_INFO_HASH_OFFSET))
+        table.accounting.importAccounts(chunk.subarray(at, at + ACCOUNT_WORDS))
+  }
   plan.dropTorrentsNotInBackup()
   // If space is short, restore the swarms that shrink first, to make room for those that grow.
   for (const growing of plan.fitsInSinglePass ? [null] : [false, true]) {
     const builder = new SwarmBuilder(table)
-    let due = false
     for (const chunk of chunks())
-      forEachRecord(chunk, (at) => {
-        const more = (chunk[at]! & CONTINUES_TORRENT_FLAG) !== 0
-        if (!more) {
-          builder.installRestoredSwarm()
-          due = plan.claimTorrentForThisPass(chunk, at, growing)
-          if (due) due = builder.beginTorrent(chunk, at)
-        }
-        if (due) builder.addPeers(chunk, at)
-      })
+      builder.addChunk(chunk, (at) => plan.claimTorrentForThisPass(chunk, at, growing))
     builder.installRestoredSwarm()
   }
-  table.store.incrementCounter('restores')
+  return refusalCountOf(table.store) - refusalsBefore
 }
 
+export const RESTORED_PARTS = ['torrent', 'peer', 'publication'] as const
+
+const refusalCountOf = (store: Store): number =>
+  RESTORED_PARTS.reduce((sum, part) => sum + store.readCounter(`${part}s_refused_full`), 0)
+
 function forEachRecord(chunk: Int32Array, visit: (at: number) => void): void {
+  if (chunk[0] === ACCOUNTS_CHUNK_MARKER) return
   for (let at = 0; at < chunk.length; at += torrentRecordWordCount(chunk, at)) visit(at)
 }
 
@@ -104,14 +124,14 @@ class RestorePlan {
     )
   }
 
-  /** False for a torrent that the access lists deny, or that belongs to another shard. */
-  private isRestored(chunk: Int32Array, at: number): boolean {
-    return isTorrentAllowed(this.table.store, chunk, at + 1) && this.routes.servesInfoHash(chunk, at + 1)
+  /** False if the access lists deny the info_hash at chunk[hash], or it belongs to another shard. */
+  isRestored(chunk: Int32Array, hash: number): boolean {
+    return isTorrentAllowed(this.table.store, chunk, hash) && this.routes.servesInfoHash(chunk, hash)
   }
 
   countPeersOfBackupRecord(chunk: Int32Array, at: number): void {
     const { store } = this.table
-    if (!this.isRestored(chunk, at)) return
+    if (!this.isRestored(chunk, at + 1)) return
     this.addedByFamily[0]! += chunk[at + 8]!
     this.addedByFamily[1]! += chunk[at + 9]!
     if ((chunk[at]! & CONTINUES_TORRENT_FLAG) === 0) {
@@ -147,7 +167,7 @@ class RestorePlan {
    */
   claimTorrentForThisPass(chunk: Int32Array, at: number, growing: boolean | null): boolean {
     const { store } = this.table
-    if (!this.isRestored(chunk, at)) return false
+    if (!this.isRestored(chunk, at + 1)) return false
     const k = store.findTorrentOffset(chunk, at + 1)
     if (k < 0) return growing !== false
     const number = k / TORRENT_RECORD_WORDS
@@ -163,7 +183,7 @@ class RestorePlan {
  * Builds the restored peer sets of one torrent at a time in free memory, and then swaps them with the current
  * ones.
  */
-class SwarmBuilder {
+export class SwarmBuilder {
   private readonly table: TableWriter
   private readonly restoredPeerSets = new Int32Array(PEER_SET_DESCRIPTORS_WORDS)
   private readonly peerLifetimeBuckets: number
@@ -178,18 +198,28 @@ class SwarmBuilder {
     this.peerLifetimeBuckets = lifetimeBuckets(table.store)
   }
 
-  /** Starts restoring one torrent from its backup record. Returns false if the torrent table is full. */
-  beginTorrent(chunk: Int32Array, at: number): boolean {
+  /** Builds the torrents of a chunk for whose first record `isDue` returns true. */
+  addChunk(chunk: Int32Array, isDue: (at: number) => boolean): void {
+    forEachRecord(chunk, (at) => {
+      if ((chunk[at]! & CONTINUES_TORRENT_FLAG) === 0) {
+        this.installRestoredSwarm()
+        if (isDue(at)) this.beginTorrent(chunk, at)
+      }
+      if (this.torrentOffset >= 0) this.addPeers(chunk, at)
+    })
+  }
+
+  /** Starts restoring one torrent from its backup record, unless the torrent table is full. */
+  private beginTorrent(chunk: Int32Array, at: number): void {
     const { table } = this
     const known = table.store.findTorrentOffset(chunk, at + 1)
     this.torrentOffset = known >= 0 ? known : table.createTorrent(chunk, at + 1)
     if (this.torrentOffset < 0) table.store.incrementCounter('torrents_refused_full')
     this.torrentHeaderWords = chunk.slice(at, at + RECORD_HEADER_WORDS + chunk[at + 10]!)
     this.torrentFlags = 0
-    return this.torrentOffset >= 0
   }
 
-  addPeers(chunk: Int32Array, at: number): void {
+  private addPeers(chunk: Int32Array, at: number): void {
     const { peers4, peers6 } = this.table.store
     const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
     let o = at + RECORD_HEADER_WORDS + chunk[at + 10]!

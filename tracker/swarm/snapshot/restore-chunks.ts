@@ -16,11 +16,17 @@
 //
 // The publication follows, and then the peers, IPv4 first. Each peer has its address (1 or 4 words), one word
 // with its port, seeder bit and age in time buckets, its identity tag, and its details (0 or 12 words).
+//
+// The last chunks start with ACCOUNTS_CHUNK_MARKER instead. They hold the accounts of the peers with a passkey
+// (tracker/swarm/accounting/accounts.ts), through which a revocation finds them.
 
+import type { Accounting } from '../accounting/accounting.ts'
+import { ACCOUNT_PASSKEY_OFFSET } from '../accounting/accounts.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
 import { PEER_DETAIL_WORDS } from '../table/change.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import {
+  ACCOUNT_WORDS,
   CTRL_TIME_BUCKET_OFFSET,
   CTRL_TORRENT_HIGH_WATER_OFFSET,
   EXT_IPV6_LEECHER_SET_OFFSET,
@@ -47,6 +53,7 @@ export const MAX_CHUNK_WORDS = 32 * 1024
 export const RECORD_HEADER_WORDS = 12
 export const CONTINUES_TORRENT_FLAG = 1
 export const HAS_DETAILS_FLAG = 2
+export const ACCOUNTS_CHUNK_MARKER = 4
 /** The bit that marks a seeder in the word after a peer's address. The bits below it hold the peer's age. */
 export const SEEDER_MASK = 0x8000
 export const PEER_AGE_MASK = 0x7fff
@@ -58,13 +65,21 @@ export const wordsPerPeer = (v6: boolean, detailed: boolean): number =>
   (v6 ? 4 : 1) + 2 + (detailed ? PEER_DETAIL_WORDS : 0)
 
 /** Yields the restore chunks of a table, which must not change meanwhile. Each chunk is a new array. */
-export function* restoreChunksOf(
-  store: Store,
-  torrentOffsets = sortedTorrentOffsets(store),
-): Generator<Int32Array<ArrayBuffer>> {
+export function* restoreChunksOf(store: Store): Generator<Int32Array<ArrayBuffer>> {
   const writer = new RestoreChunkWriter(store)
-  for (const k of torrentOffsets) yield* writer.writeTorrent(k)
+  for (const k of sortedTorrentOffsets(store)) yield* writer.writeTorrent(k)
   yield* writer.flushChunk()
+}
+
+/** Yields the chunks with the accounts of the passkeys whose numbers `isSelected` accepts. */
+export function* accountChunksOf(accounting: Accounting, isSelected: (passkey: number) => boolean) {
+  const words: number[] = []
+  for (let left = accounting.accountHighWaterMark; left-- > 0; ) {
+    const account = accounting.exportAccount(left, () => true)
+    if (account !== null && isSelected(account[ACCOUNT_PASSKEY_OFFSET]!)) words.push(...account)
+    if (left === 0 || words.length + ACCOUNT_WORDS >= MAX_CHUNK_WORDS)
+      yield Int32Array.from([ACCOUNTS_CHUNK_MARKER, ...words.splice(0)])
+  }
 }
 
 /** Returns the word offsets of all torrents, sorted by info_hash. */
@@ -240,6 +255,11 @@ export class RestoreChunkValidator {
   validate(chunk: Int32Array): string | null {
     if (chunk.length === 0 || chunk.length > MAX_CHUNK_WORDS)
       return `a restore chunk must have 1 to ${MAX_CHUNK_WORDS} words, got ${chunk.length}`
+    if (chunk[0] === ACCOUNTS_CHUNK_MARKER)
+      return chunk.length % ACCOUNT_WORDS === 1 &&
+        chunk.every((word, at) => word !== 0 || at % ACCOUNT_WORDS !== 1 + ACCOUNT_PASSKEY_OFFSET)
+        ? null
+        : 'an account is truncated or has no passkey'
     for (let at = 0; at < chunk.length; ) {
       if (at + RECORD_HEADER_WORDS > chunk.length) return 'a torrent record is truncated'
       const error = this.validateRecordHeader(chunk, at)

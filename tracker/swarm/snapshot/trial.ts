@@ -1,23 +1,57 @@
-// Tries a restore on a copy of a table, to find out whether a backup fits before anything is replaced.
+// Tries a restore on an empty table, to find out whether a backup fits before anything is replaced. That table has
+// the capacity and hash key of the real one, so it allocates the same pages, but it stores no peer details.
 
 import { formatCount } from '@skep/wire/format.ts'
 import { TableWriter } from '../peers/table.ts'
-import type { Store } from '../table/store.ts'
-import { replaceSwarms } from './replace.ts'
-import { restoreChunksOf } from './restore-chunks.ts'
+import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
+import { ShardRoutes } from '../slots/ring/routes.ts'
+import { isTorrentAllowed } from '../table/access.ts'
+import * as layout from '../table/layout.ts'
+import { writeSettings } from '../table/settings.ts'
+import { Store } from '../table/store.ts'
+import { RESTORED_PARTS, SwarmBuilder } from './replace.ts'
 
-const PARTS = ['torrent', 'peer', 'publication'] as const
+const { CTRL_HASH_KEY_OFFSET } = layout
 
-/**
- * Restores the torrents at `torrentOffsets` of `backup` into `copy`. Returns what did not fit, such as
- * "3 torrents", or null if everything did.
- */
-export function findRestoreShortfall(copy: Store, backup: Store, torrentOffsets: number[]): string | null {
-  const readRefusals = () => PARTS.map((part) => copy.readCounter(`${part}s_refused_full`))
-  const before = readRefusals()
-  replaceSwarms(new TableWriter(copy), () => restoreChunksOf(backup, torrentOffsets))
-  const lost = readRefusals().flatMap((count, i) =>
-    count === before[i] ? [] : formatCount(count - before[i]!, PARTS[i]!),
-  )
-  return lost.join(' and ') || null
+export class RestoreTrial {
+  /** True if the chunks so far have a torrent that this shard does not serve. */
+  hasOtherSlots = false
+  private readonly store: Store
+  private readonly trialTable: Store
+  private readonly builder: SwarmBuilder
+
+  constructor(store: Store) {
+    this.store = store
+    this.trialTable = new Store(
+      layout.allocateTableBuffers({ ...store.buffers.limits, details: false }, true),
+    )
+    const { controlWords, hashing } = this.trialTable
+    controlWords[layout.CTRL_INDEX_LOG2_SIZE_OFFSET] = INITIAL_INDEX_LOG2_SIZE
+    controlWords.set(
+      store.controlWords.subarray(CTRL_HASH_KEY_OFFSET, CTRL_HASH_KEY_OFFSET + 4),
+      CTRL_HASH_KEY_OFFSET,
+    )
+    writeSettings(controlWords, store.settings)
+    hashing.reloadHashKey()
+    this.builder = new SwarmBuilder(new TableWriter(this.trialTable))
+  }
+
+  /** Adds the next chunk, which must be valid. */
+  addChunk(chunk: Int32Array): void {
+    const routes = new ShardRoutes(this.store)
+    this.builder.addChunk(chunk, (at) => {
+      const isServed = routes.servesInfoHash(chunk, at + 1)
+      this.hasOtherSlots ||= !isServed
+      return isServed && isTorrentAllowed(this.store, chunk, at + 1)
+    })
+  }
+
+  /** Returns what did not fit, such as "3 torrents", or '' if everything did. */
+  finish(): string {
+    this.builder.installRestoredSwarm()
+    return RESTORED_PARTS.flatMap((part) => {
+      const count = this.trialTable.readCounter(`${part}s_refused_full`)
+      return count === 0 ? [] : formatCount(count, part)
+    }).join(' and ')
+  }
 }

@@ -171,6 +171,8 @@ export const CTRL_METADATA_FREE_LIST_OFFSET = 133
 export const CTRL_PUBLISHED_COUNT_OFFSET = 134
 /** Offset of the two-word ID of the last restore from a backup that was applied. */
 export const CTRL_LAST_RESTORE_ID_OFFSET = 135
+/** Offset of the number of torrents, peers and publications for which that restore had no room. */
+export const CTRL_LAST_RESTORE_SHORTFALL_OFFSET = 137
 /**
  * Offset of the allocator state for IPv4 peers, IPv6 peers and tags. Each has 32 words: page high-water mark,
  * free pages, units in use, and 12 lists of partly used pages.
@@ -243,6 +245,11 @@ export const CTRL_SESSION_SWEEP_CURSOR_OFFSET = 754
 /** Offsets of the three state words of the session table and of the table of hybrid torrents. */
 const CTRL_SESSIONS_OFFSET = 756
 const CTRL_HYBRID_PAIRS_OFFSET = 760
+/** Offset of the cluster time in seconds until which any client may have had a session that was lost. */
+export const CTRL_LOST_SESSIONS_UNTIL_OFFSET = 780
+/** Offset of the number of times that feed lines may have been lost, and of the feed's length (float64) then. */
+export const CTRL_FEED_LOSSES_OFFSET = 781
+export const CTRL_FEED_LENGTH_AT_LOSS_OFFSET = 782
 /** Size of the part of the control block that backups copy. */
 export const CONTROL_BLOCK_WORDS = 1024
 

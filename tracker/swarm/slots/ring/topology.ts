@@ -41,6 +41,8 @@ export type Topology = {
   readonly plan: readonly PlannedMove[]
   /** Why automatic rebalancing is paused, or '' if it is not. */
   readonly pauseReason: string
+  /** Number of shards that were removed by force, without their accounting. */
+  readonly lostShardCount?: number
 }
 
 /** One attempt to move slots. The source numbers its attempts in ascending order. */

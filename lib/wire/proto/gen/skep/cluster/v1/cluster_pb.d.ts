@@ -1606,6 +1606,27 @@ export declare type RestoreSwarmsRequest = Message<"skep.cluster.v1.RestoreSwarm
    * @generated from field: optional uint32 chunk_count = 3;
    */
   chunkCount?: number | undefined;
+
+  /**
+   * This field and the following ones are read from the first message.
+   *
+   * @generated from field: skep.cluster.v1.BackupCoverage coverage = 4;
+   */
+  coverage: BackupCoverage;
+
+  /**
+   * Skips the torrents of other shards, which are otherwise an error. Send the backup to those shards too.
+   *
+   * @generated from field: bool own_slots_only = 5;
+   */
+  ownSlotsOnly: boolean;
+
+  /**
+   * Runs all checks and changes nothing. Any replica serves it.
+   *
+   * @generated from field: bool dry_run = 6;
+   */
+  dryRun: boolean;
 };
 
 /**
@@ -3174,7 +3195,7 @@ export declare const CancelMigrationsResponseSchema: GenMessage<CancelMigrations
  */
 export declare type LocateTorrentRequest = Message<"skep.cluster.v1.LocateTorrentRequest"> & {
   /**
-   * 20 bytes, or several info_hashes one after the other.
+   * 20 bytes.
    *
    * @generated from field: bytes info_hash = 1;
    */
@@ -3216,13 +3237,6 @@ export declare type LocateTorrentResponse = Message<"skep.cluster.v1.LocateTorre
    * @generated from field: repeated string addresses = 4;
    */
   addresses: string[];
-
-  /**
-   * The shard of each info_hash, if there are shards. The other fields describe the first info_hash.
-   *
-   * @generated from field: repeated uint32 shards = 5;
-   */
-  shards: number[];
 };
 
 /**
@@ -3578,6 +3592,37 @@ export enum Cut {
  * Describes the enum skep.cluster.v1.Cut.
  */
 export declare const CutSchema: GenEnum<Cut>;
+
+/**
+ * Whether a backup has the torrents of all shards of the deployment that it was taken from.
+ *
+ * @generated from enum skep.cluster.v1.BackupCoverage
+ */
+export enum BackupCoverage {
+  /**
+   * Unknown. A shard that has torrents rejects it, unless it is the only shard.
+   *
+   * @generated from enum value: BACKUP_COVERAGE_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * A shard that has torrents rejects it.
+   *
+   * @generated from enum value: BACKUP_COVERAGE_PARTIAL = 1;
+   */
+  PARTIAL = 1,
+
+  /**
+   * @generated from enum value: BACKUP_COVERAGE_COMPLETE = 2;
+   */
+  COMPLETE = 2,
+}
+
+/**
+ * Describes the enum skep.cluster.v1.BackupCoverage.
+ */
+export declare const BackupCoverageSchema: GenEnum<BackupCoverage>;
 
 /**
  * The permissions of a token. Each role includes those before it.
