@@ -5,12 +5,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addCredentialEntry, revokeCredentialEntry } from '../credentials/credential-entry.ts'
 import { hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
-import { rehashTable } from '../machine/backup-conversion.ts'
+import { loadTableFromChunks, newRestoredClusterIdentity, rehashTable } from '../machine/backup-conversion.ts'
+import { resizeTable } from '../machine/merge.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { allocateTableBuffers, maxTrafficAccounts, tableLimitsForMemory } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
-import { loadTableFromChunks, newRestoredClusterIdentity } from '../machine/backup-conversion.ts'
-import { resizeTable } from '../machine/merge.ts'
 import { TransferFeed } from './feed.ts'
 import { bootstrappedStore, MB, SMALL_LIMITS, type TestAnnounce, TestSite } from './site.case.ts'
 
@@ -210,7 +209,9 @@ test('a forgotten client is not credited again in a new cluster with another cap
   for (let peerId = 2; peerId < 200; peerId++) site.announce({ peerId }, START)
   site.advanceSeconds(300)
   const resized = resizeTable(site.store, 16 << 20, [5, 6, 7, 8])
-  const chunks = newRestoredClusterIdentity(new Int32Array(10).fill(7), resized).convertChunks(ReadableStream.from([]))
+  const chunks = newRestoredClusterIdentity(new Int32Array(10).fill(7), resized).convertChunks(
+    ReadableStream.from([]),
+  )
   const restored = new TestSite(await loadTableFromChunks(chunks))
   restored.announce({}, { down: 6 }, START)
   assert.equal(restored.totalsOf().down, 4)
