@@ -129,6 +129,7 @@ testOnOneAndThreeShards(
   {
     async 'is an error for the cursor, and repeats no byte'(d) {
       const { lastShard } = d
+      await lastShard.transferLeadershipTo(lastShard.all[0]!)
       const site = await Site.create(d, 'ada')
       site.torrents = site.torrents.slice(-1)
       await site.report(100)
