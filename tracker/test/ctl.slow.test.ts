@@ -1,5 +1,6 @@
-// Runs every `skep ctl` command against one shard and against three. Commands go to a replica of the last shard,
-// and announces to one of shard 0. The last case fails if a command or one of its actions is missing here.
+// Runs every `skep ctl` command against one shard and against three. Commands go to a replica of the last
+// shard, and announces to one of shard 0. The last case fails if a command or one of its actions is missing
+// here.
 
 import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
@@ -86,12 +87,13 @@ const INSPECTION_CASES = {
 
 const CONFIGURATION_CASES = {
   async 'settings take effect on every shard'(d: TestDeployment) {
-    await d.succeeds('settings set interval=10m')
-    await eventually(d, 'settings get', /^interval +10m/m)
+    await d.succeeds('settings set numwant-default=1')
+    await eventually(d, 'settings get', /^numwant-default +1\b/m)
     for (const infoHash of await d.newTorrents()) {
-      await d.announce({ infoHash })
-      await d.announce({ infoHash, port: 2 }, undefined, /8:intervali[56]\d\de/)
+      for (const port of [1, 2]) await d.announce({ infoHash, port })
+      await d.announce({ infoHash, port: 3 }, undefined, /^(?!.*4:port.*4:port).*4:port/s)
     }
+    await d.succeeds('settings set numwant-default=50')
   },
 
   async 'access lists take effect on every shard'(d: TestDeployment) {

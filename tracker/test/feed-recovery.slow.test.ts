@@ -1,5 +1,5 @@
-// Tests what a site that reads the transfer feed receives after a restore, a forced recovery or a lost shard: no
-// byte twice, and an error for its cursor wherever lines may be missing.
+// Tests what a site that reads the transfer feed receives after a restore, a forced recovery or a lost shard:
+// no byte twice, and an error for its cursor wherever lines may be missing.
 
 import assert from 'node:assert/strict'
 import { cpSync, rmSync } from 'node:fs'
@@ -30,7 +30,9 @@ class Site {
       await this.deployment.announce({ infoHash, passkey: this.passkey, uploaded: megabytes * MB, ...fields })
   }
 
-  /** Reads the feed until its sum for each torrent has reached `megabytes`, and asserts that it is no more. */
+  /**
+   * Reads the feed until its sum for each torrent has reached `megabytes`, and asserts that it is no more.
+   */
   async expect(megabytes: number): Promise<void> {
     const sums = () => this.torrents.map((infoHash) => (this.uploadedByTorrent.get(infoHash) ?? 0) / MB)
     await until('the site has all lines', WAIT_MS, async () => {

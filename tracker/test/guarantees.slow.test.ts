@@ -1,5 +1,5 @@
-// Tests each guarantee of docs/concepts/consistency.md against one shard and against three. The torrents belong to
-// the last shard, which has three replicas. A case is named after the start of its guarantee.
+// Tests each guarantee of docs/concepts/consistency.md against one shard and against three. The torrents
+// belong to the last shard, which has three replicas. A case is named after the start of its guarantee.
 
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, truncateSync } from 'node:fs'

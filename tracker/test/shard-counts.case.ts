@@ -1,4 +1,5 @@
-// Test fixture that runs the same cases against a deployment of one shard and one of three, in real processes.
+// Test fixture that runs the same cases against a deployment of one shard and one of three, in real
+// processes.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -54,6 +55,11 @@ export function testOnOneAndThreeShards(
   })
 }
 
+/** A separate process would not reuse a connection, which the replica may have closed by then. */
+function closeIdleConnections(): void {
+  for (const socket of Object.values(globalAgent.freeSockets).flat()) socket?.destroy()
+}
+
 export class TestDeployment {
   readonly folder = mkdtempSync(join(tmpdir(), 'skep-deployment-'))
   readonly cluster: ShardedCluster
@@ -98,6 +104,7 @@ export class TestDeployment {
   }
 
   clientOf({ controlPort }: Replica) {
+    closeIdleConnections()
     return clusterClient(`http://127.0.0.1:${controlPort}`, [this.cluster.token])
   }
 
@@ -108,8 +115,7 @@ export class TestDeployment {
       `--network-key-file=${this.lastShard.keyFile}`,
     ]
     const result = await ctl(...line.split(' '), ...(replica === null ? [] : connection))
-    // A separate process would not reuse a connection, which the replica may have closed by then.
-    for (const socket of Object.values(globalAgent.freeSockets).flat()) socket?.destroy()
+    closeIdleConnections()
     return result
   }
 

@@ -1,8 +1,9 @@
 // Control API handlers for passkey accounting: the transfer feed and the registry of hybrid torrents.
 //
-// A feed cursor is `FEED-SEQUENCE-CHECKSUM` in hex. FEED is eight digits of the cluster ID, followed by the feed's
-// number of losses unless that is 0. Then come the sequence number of the next record, and the checksum of the
-// record before it (0 if unknown), which detects a feed that was rewritten, as in a copied data directory.
+// A feed cursor is `FEED-SEQUENCE-CHECKSUM` in hex. FEED is eight digits of the cluster ID, followed by the
+// feed's number of losses unless that is 0. Then come the sequence number of the next record, and the
+// checksum of the record before it (0 if unknown), which detects a feed that was rewritten, as in a copied
+// data directory.
 
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'

@@ -153,8 +153,8 @@ export class ShardAccounting {
   }
 
   /**
-   * Advances the position of a handed-over transfer's origin, if the transfer is the next one. Returns the number
-   * of transfers that are missing before it, which is negative if it was already delivered.
+   * Advances the position of a handed-over transfer's origin, if the transfer is the next one. Returns the
+   * number of transfers that are missing before it, which is negative if it was already delivered.
    */
   private advanceOrigin(positions: Map<number, string>, { origin }: Transfer): number {
     if (origin === undefined) return 0

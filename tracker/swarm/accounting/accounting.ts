@@ -460,7 +460,9 @@ export class Accounting extends Accounts {
     return A.slice(a, a + ACCOUNT_WORDS).fill(this.idleBucketsOf(a), 0, 1)
   }
 
-  /** Stores accounts from `exportAccount`, except for clients that have one. Returns false if they do not fit. */
+  /**
+   * Stores accounts from `exportAccount`, except for clients that have one. Returns false if they do not fit.
+   */
   importAccounts(accounts: Int32Array): boolean {
     const A = this.accountWords
     const announce = new Int32Array(ANNOUNCE_PASSKEY_OFFSET + 1)

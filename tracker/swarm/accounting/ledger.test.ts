@@ -206,7 +206,7 @@ test('a forgotten client is not credited again in a new cluster with another cap
   site.announce({}, START, { down: 4 })
   site.advanceSeconds(130)
   site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
-  for (let peerId = 2; peerId < 200; peerId++) site.announce({ peerId }, START)
+  for (let peerId = 2; peerId < 400; peerId++) site.announce({ peerId }, START)
   site.advanceSeconds(300)
   const resized = resizeTable(site.store, 16 << 20, [5, 6, 7, 8])
   const chunks = newRestoredClusterIdentity(new Int32Array(10).fill(7), resized).convertChunks(

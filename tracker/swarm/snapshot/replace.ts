@@ -1,8 +1,8 @@
 // Replaces a table's swarms with those in restore chunks (restore-chunks.ts), in one log entry and
 // identically on every member. Readers keep running: each swarm is built beside the old one and swapped in
 // under its seqlock, so none is ever seen half built. Peer ages are relative to this cluster's clock. Peers
-// that have expired under its settings and torrents that its access lists deny are skipped. Restored peers get
-// their accounts back. No other state is changed.
+// that have expired under its settings and torrents that its access lists deny are skipped. Restored peers
+// get their accounts back. No other state is changed.
 
 import { ACCOUNT_INFO_HASH_OFFSET } from '../accounting/accounts.ts'
 import { startRevocationSweep } from '../credentials/record-writer.ts'
@@ -59,7 +59,8 @@ const IPV6_SETS_OFFSET = 4
 
 /**
  * Replaces all swarms. Each call of `chunks` must iterate from the first chunk. The chunks were validated
- * before they were proposed (restore-chunks.ts). Returns how many torrents, peers and publications did not fit.
+ * before they were proposed (restore-chunks.ts). Returns how many torrents, peers and publications did not
+ * fit.
  */
 export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>): number {
   let shortfall = buildSwarms(table, chunks)

@@ -17,8 +17,8 @@
 // The publication follows, and then the peers, IPv4 first. Each peer has its address (1 or 4 words), one word
 // with its port, seeder bit and age in time buckets, its identity tag, and its details (0 or 12 words).
 //
-// The last chunks start with ACCOUNTS_CHUNK_MARKER instead. They hold the accounts of the peers with a passkey
-// (tracker/swarm/accounting/accounts.ts), through which a revocation finds them.
+// The last chunks start with ACCOUNTS_CHUNK_MARKER instead. They hold the accounts of the peers with a
+// passkey (tracker/swarm/accounting/accounts.ts), through which a revocation finds them.
 
 import type { Accounting } from '../accounting/accounting.ts'
 import { ACCOUNT_PASSKEY_OFFSET } from '../accounting/accounts.ts'

@@ -1,5 +1,6 @@
-// Tries a restore on an empty table, to find out whether a backup fits before anything is replaced. That table has
-// the capacity and hash key of the real one, so it allocates the same pages, but it stores no peer details.
+// Tries a restore on an empty table, to find out whether a backup fits before anything is replaced. That
+// table has the capacity and hash key of the real one, so it allocates the same pages, but it stores no peer
+// details.
 
 import { formatCount } from '@skep/wire/format.ts'
 import { TableWriter } from '../peers/table.ts'
