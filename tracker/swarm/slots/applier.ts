@@ -10,7 +10,13 @@
 
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import * as layout from '../../swarm/table/layout.ts'
-import type { HandOverCommand, ImportCommand, MergeCommand, NewEpochCommand, ShardCommand } from './commands.ts'
+import type {
+  HandOverCommand,
+  ImportCommand,
+  MergeCommand,
+  NewEpochCommand,
+  ShardCommand,
+} from './commands.ts'
 import { applyConfigCommand, startConfigEpoch } from './config.ts'
 import { applyHandOver } from './hand-over.ts'
 import { ALL_SLOTS, CONFIG_SHARD } from './ring/ring.ts'
