@@ -2,6 +2,7 @@
 // replica's status report with its age. controller/observe.ts collects it, and it is the planner's only input
 // about the cluster. The planner (plan/) decides whether a replica is lost or has caught up.
 
+import type { Health } from '@skep/wire/tracker/health.ts'
 import type { TlsMode, TrackerCluster } from './types.ts'
 
 export type ObservedCluster = {
@@ -337,4 +338,5 @@ export type ShardList = {
   readonly pendingSlots: number
   /** Why slots do not move, or ''. */
   readonly pauseReason: string
+  readonly health: Health
 }

@@ -15,6 +15,7 @@ import {
   ShardPhase,
   type StatusResponse,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { healthOf } from '@skep/wire/tracker/health.ts'
 import type { ControlApiAddress, MembershipRequestOutcome, ReplicaControlApi } from '../api/clients.ts'
 import { CONTROL_API_PORT, SIDECAR_HEALTH_PORT } from '../api/names.ts'
 import type { RaftMember, ReplicaStatusReport } from '../api/observed.ts'
@@ -137,7 +138,12 @@ export const createReplicaControlApi = (clients: ControlClientFactory): ReplicaC
         slots,
         lastError: lastError.slice(0, MAX_REPORTED_ERROR_LENGTH),
       }))
-      return { shards, pendingSlots: list.pendingSlots, pauseReason: list.pauseReason }
+      return {
+        shards,
+        pendingSlots: list.pendingSlots,
+        pauseReason: list.pauseReason,
+        health: healthOf(list.shards),
+      }
     },
     changeShards: (at, { action, shards }) =>
       change(at, async (c) => {

@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { healthOf } from '@skep/wire/tracker/health.ts'
 import type { ReplicaControlApi } from '../api/clients.ts'
 import type { ListedShard } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
@@ -28,6 +29,7 @@ function createControlApi(root: string): ReplicaControlApi {
       shards: phases.map((phase, id) => ({ id, phase, clusterID: clusterIdOf(id), slots: 0, lastError: '' })),
       pendingSlots: 0,
       pauseReason: '',
+      health: healthOf([{ slots: 1024, replicas: [{ voter: true, reachable: true, serving: true }] }]),
     }),
     async changeShards(_, { action }) {
       phases[1] = action === 'add' ? 'Active' : 'Removed'

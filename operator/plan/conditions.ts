@@ -13,7 +13,7 @@ import { servicesReadyCondition } from './infrastructure.ts'
 import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters, countReachableVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
-import { worstConditionOfShards } from './shards/status.ts'
+import { readyConditionOfShards, worstConditionOfShards } from './shards/status.ts'
 import {
   countReadyPods,
   isUnavailableOptionalReplica,
@@ -40,7 +40,7 @@ const MIN_ANNOUNCES_FOR_NAT_CHECK = 200
  * Reasons of the Ready condition that imply that all replicas of the cluster were ready at some earlier time.
  */
 const ONCE_READY_REASON_PATTERN =
-  /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated)$/
+  /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated|SlotsUnavailable|HealthUnknown)$/
 /** Matches the planner's reason codes that indicate a problem and set the Degraded condition. */
 const DEGRADED_REASON_PATTERN =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
@@ -52,7 +52,7 @@ export const computeClusterConditions = (
   repeated: number,
 ): Condition[] => {
   const all: Record<ConditionType, ConditionState | null> = {
-    Ready: readyCondition(v),
+    Ready: readyConditionOfShards(v, readyCondition(v)),
     Progressing: settled
       ? conditionState('False', 'Reconciled', 'the cluster matches its spec')
       : conditionState(

@@ -1,83 +1,33 @@
 // The ring of a sharded deployment: each shard's arcs, leader and load, and the migrations in progress. The
 // table has everything that the drawing shows. It loads lazily, and only if there are several shards.
 
-import { useEffect, useState } from 'preact/hooks'
 import { ringEn } from '../locales/ring-en.ts'
 import { ringEs } from '../locales/ring-es.ts'
+import type { Shard, ShardList } from '../model/shards.ts'
 import { language } from '../state/preferences.ts'
-import { callClusterApi } from './state/api.ts'
 import { formatNumber } from './state/language.ts'
+import { shardList } from './state/watch.ts'
 import './ring.css'
 
-const POLL_INTERVAL_MS = 1000
-/** A listing waits for the replicas of all shards. */
-const LIST_TIMEOUT_MS = 10_000
 const SLOT_COUNT = 1024
-
-/** The JSON form of ListShardsResponse. Fields with default values may be absent. */
-type ShardList = {
-  readonly shards: readonly Shard[]
-  readonly slotOwners: readonly number[]
-  readonly pendingMoves?: readonly {
-    readonly from?: number
-    readonly to?: number
-    readonly slots: readonly number[]
-  }[]
-  readonly pauseReason?: string
-}
-type Shard = {
-  readonly id?: number
-  readonly phase: `SHARD_PHASE_${keyof typeof ringEn.phases}`
-  readonly slots?: number
-  readonly leader?: string
-  readonly peers?: string
-  readonly requestsPerSecond?: number
-}
 
 const ringMessages = () => (language.value === 'es' ? ringEs : ringEn)
 /** Steps of the golden angle keep the hues of neighboring shard numbers far apart. */
 const colorOf = (shard: number) => ({ '--hue': (70 + shard * 137.5) % 360 })
 
 export function Ring() {
-  const [list, setList] = useState<ShardList | null>(null)
-  const [error, setError] = useState('')
-  useEffect(() => {
-    let timer = 0
-    let isStopped = false
-    const poll = async (): Promise<void> => {
-      if (document.visibilityState === 'visible')
-        try {
-          setList(await callClusterApi<ShardList>('ListShards', {}, '', LIST_TIMEOUT_MS))
-          setError('')
-        } catch (cause) {
-          setError((cause as Error).message)
-        }
-      if (!isStopped) timer = window.setTimeout(poll, POLL_INTERVAL_MS)
-    }
-    void poll()
-    return () => {
-      isStopped = true
-      clearTimeout(timer)
-    }
-  }, [])
-  const t = ringMessages()
+  const list = shardList.value
+  if (!list) return null
   return (
-    <section class="shard-ring" aria-labelledby="shard-ring-title" aria-busy={list === null && error === ''}>
-      <h2 id="shard-ring-title">{t.title}</h2>
-      {error !== '' && (
-        <p class="note problem" role="alert">
-          {error}
-        </p>
-      )}
-      {list !== null && (
-        <div class="shard-ring-parts">
-          <RingDrawing list={list} />
-          <div>
-            <ShardTable shards={list.shards.filter(({ phase }) => phase !== 'SHARD_PHASE_REMOVED')} />
-            <Migrations list={list} />
-          </div>
+    <section class="shard-ring" aria-labelledby="shard-ring-title">
+      <h2 id="shard-ring-title">{ringMessages().title}</h2>
+      <div class="shard-ring-parts">
+        <RingDrawing list={list} />
+        <div>
+          <ShardTable shards={list.shards.filter(({ phase }) => phase !== 'SHARD_PHASE_REMOVED')} />
+          <Migrations list={list} />
         </div>
-      )}
+      </div>
     </section>
   )
 }

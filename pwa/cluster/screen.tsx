@@ -6,6 +6,7 @@ import { Lazy } from '../components/lazy.tsx'
 import type { Instance } from '../model/cluster.ts'
 import { formatBytes } from '../model/format.ts'
 import { CLUSTER_TABS, routeToFragment } from '../model/route.ts'
+import { listedRoleOf, type Shard } from '../model/shards.ts'
 import { language, messages } from '../state/preferences.ts'
 import { route } from '../state/store.ts'
 import { Elections } from './elections.tsx'
@@ -13,7 +14,7 @@ import { HealthSummary } from './health.tsx'
 import { Invariants } from './invariants.tsx'
 import { Replica } from './replica.tsx'
 import { clusterMessages, formatNumber } from './state/language.ts'
-import { instances, startPollingCluster } from './state/watch.ts'
+import { instances, shardList, shownShard, startPollingCluster } from './state/watch.ts'
 import { Swarm } from './swarm.tsx'
 import { Swarms } from './swarms.tsx'
 import '../styles/screens.css'
@@ -81,17 +82,25 @@ const loadPlots = () => import('./plots.tsx').then(({ Plots }) => Plots)
 
 function Replicas() {
   // Render everything together, because replicas that appear later would shift the layout.
-  if (instances.value.length === 0) return <div aria-busy="true" />
+  if (instances.value.length === 0 || shardList.value === undefined) return <div aria-busy="true" />
+  const t = clusterMessages.value
+  const others = (shardList.value?.shards ?? []).filter(
+    ({ id = 0, replicas }) => id !== shownShard.value && replicas?.length,
+  )
   return (
     <>
-      <ul class="replica-cards" aria-label={clusterMessages.value.replicas}>
+      {others.length > 0 && <h2>{t.shardTitle(shownShard.value)}</h2>}
+      <ul class="replica-cards" aria-label={t.replicas}>
         {instances.value.map((one) => (
           <li key={one.id} class={one.role}>
             <ReplicaCard one={one} />
           </li>
         ))}
       </ul>
-      {instances.value.some(({ status }) => (status?.shard?.shardCount ?? 1) > 1) && <Lazy load={loadRing} />}
+      {others.map((shard) => (
+        <OtherShard key={shard.id} {...shard} />
+      ))}
+      {others.length > 0 && <Lazy load={loadRing} />}
       <Invariants />
       <Elections />
       <Lazy load={loadPlots} />
@@ -100,6 +109,25 @@ function Replicas() {
 }
 
 const loadRing = () => import('./ring.tsx').then(({ Ring }) => Ring)
+
+function OtherShard({ id = 0, replicas = [], leader }: Shard) {
+  const t = clusterMessages.value
+  return (
+    <>
+      <h2>{t.shardTitle(id)}</h2>
+      <ul class="replica-cards" aria-label={t.shardTitle(id)}>
+        {replicas.map((one) => (
+          <li key={one.address} class={listedRoleOf(one, leader)}>
+            <h3>
+              <bdi>{one.name || one.address}</bdi>
+              <span class="role">{t.roles[listedRoleOf(one, leader)]}</span>
+            </h3>
+          </li>
+        ))}
+      </ul>
+    </>
+  )
+}
 
 function ReplicaCard({ one }: { one: Instance }) {
   const t = clusterMessages.value

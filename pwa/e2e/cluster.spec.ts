@@ -50,8 +50,7 @@ async function confirmAction(page: Page, action: string, choice: string): Promis
 const linkOfNewTorrent = (agent: Agent): Promise<string> =>
   agent.publishRandom(`${Date.now()}.bin`, 1024).then(decodeURIComponent, String)
 
-const degradedWithout = (name: string): string =>
-  `Degraded: 2 of 3 replicas are available. Unavailable: ${name}.`
+const degradedWithout = (name: string): string => `not serving: ${name}`
 
 test('shows the failover after the leader is killed, and warns before the quorum is lost', async ({
   testbed,
@@ -63,7 +62,7 @@ test('shows the failover after the leader is killed, and warns before the quorum
   const status = page.getByRole('status').filter({ hasText: /leads 3 replicas/ })
   await expect(status).toBeVisible()
   await expect(page.getByRole('list', { name: 'Replicas' }).getByRole('listitem').nth(2)).toBeVisible()
-  const oldLeader = /^r\d/.exec((await status.textContent()) ?? '')![0]
+  const oldLeader = /r\d/.exec((await status.textContent()) ?? '')![0]
   process.kill(pids.get(oldLeader)!, 'SIGKILL')
   await expect(page.getByText(degradedWithout(oldLeader))).toBeVisible()
   await expect(page.getByText('Unreachable')).toBeVisible()
@@ -83,7 +82,7 @@ test('shows the failover after the leader is killed, and warns before the quorum
   await page.getByRole('button', { name: 'Stop' }).click()
   await expect(page.getByRole('dialog')).toContainText('the cluster has no quorum')
   await page.getByRole('dialog').getByRole('button', { name: 'Stop' }).click()
-  await expect(page.getByText('No quorum: 1 of 3')).toBeVisible()
+  await expect(page.getByText('no quorum without')).toBeVisible()
 })
 
 test('a tracker without an agent shows its cluster only with a valid token, and enforces the role', async ({

@@ -1,9 +1,10 @@
 // English messages of the cluster screens, which load together with those screens.
 
+import { HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
+
 export const clusterEn = {
   leaderSummary: (leader: string, n: number) =>
     n === 1 ? `${leader} is the only replica` : `${leader} leads ${n} replicas`,
-  noLeader: 'No leader: election in progress',
   replicas: 'Replicas',
   roles: {
     leader: 'Leader',
@@ -12,6 +13,7 @@ export const clusterEn = {
     learner: 'Learner',
     lost: 'Unreachable',
     stopped: 'Stopped',
+    waiting: 'Not serving',
     starting: 'Starting',
   },
   term: 'Term',
@@ -112,16 +114,12 @@ export const clusterEn = {
   noSwarms: 'No swarms yet. A swarm appears after its first announce.',
   next: 'Next',
   previous: 'Previous',
-  degraded: (n: number, all: number, names: string, leader: string) =>
-    `Degraded: ${n} of ${all} replicas are available. Unavailable: ${names}. The leader is ${leader}.`,
   noSpare: 'One more failure would lose the quorum.',
-  noQuorum: (n: number, voters: number, quorum: number) =>
-    `No quorum: ${n} of ${voters} voting replicas available, ${quorum} needed. The cluster cannot record changes.`,
   stopsTracker: 'This is the only voting replica, so the tracker cannot work without it.',
-  losesQuorum: (name: string, n: number, voters: number, quorum: number) =>
-    `Without ${name}, the cluster has no quorum and cannot record changes: ${n} of ${voters} voting replicas available, ${quorum} needed.`,
-  othersTakeOver: (name: string, n: number, voters: number) =>
-    `Without ${name}, the cluster is degraded but keeps working with ${n} of ${voters} voting replicas.`,
+  losesQuorum: (name: string) => `Without ${name}, the cluster has no quorum and cannot record changes.`,
+  othersTakeOver: (name: string) => `Without ${name}, the cluster is degraded but keeps working.`,
+  health: HEALTH_MESSAGES,
+  shardTitle: (id: number) => `Shard ${id}`,
   hybrid: (version: number) => `Hybrid, v${version} hash`,
   passkeys: 'Passkeys',
   passkeysOff: 'The tracker ignores passkeys, because its passkeys setting is off.',

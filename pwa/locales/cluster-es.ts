@@ -5,7 +5,6 @@ import type { ClusterMessages } from './cluster-en.ts'
 export const clusterEs: ClusterMessages = {
   leaderSummary: (leader, n) =>
     n === 1 ? `${leader} es la única réplica` : `${leader} lidera ${n} réplicas`,
-  noLeader: 'Sin líder: elección en curso',
   replicas: 'Réplicas',
   roles: {
     leader: 'Líder',
@@ -14,6 +13,7 @@ export const clusterEs: ClusterMessages = {
     learner: 'Aprendiz',
     lost: 'Inaccesible',
     stopped: 'Detenida',
+    waiting: 'Sin servicio',
     starting: 'Iniciando',
   },
   term: 'Mandato',
@@ -113,16 +113,29 @@ export const clusterEs: ClusterMessages = {
   noSwarms: 'Aún no hay enjambres. Aparecen con su primer anuncio.',
   next: 'Siguiente',
   previous: 'Anterior',
-  degraded: (n, all, names, leader) =>
-    `Degradado: réplicas disponibles: ${n} de ${all}. No disponibles: ${names}. La líder es ${leader}.`,
   noSpare: 'Con un fallo más se perdería el quórum.',
-  noQuorum: (n, voters, quorum) =>
-    `Sin quórum: réplicas con voto disponibles: ${n} de ${voters}; necesarias: ${quorum}. El clúster no puede registrar cambios.`,
   stopsTracker: 'Es la única réplica con voto, así que el tracker no funciona sin ella.',
-  losesQuorum: (name, n, voters, quorum) =>
-    `Sin ${name}, el clúster no tiene quórum y no puede registrar cambios: réplicas con voto disponibles: ${n} de ${voters}; necesarias: ${quorum}.`,
-  othersTakeOver: (name, n, voters) =>
-    `Sin ${name}, el clúster queda degradado, pero sigue funcionando con ${n} de ${voters} réplicas con voto.`,
+  losesQuorum: (name) => `Sin ${name}, el clúster no tiene quórum y no puede registrar cambios.`,
+  othersTakeOver: (name) => `Sin ${name}, el clúster queda degradado, pero sigue funcionando.`,
+  health: {
+    healthy: 'en buen estado',
+    degraded: 'degradado, pero se atienden todos los torrents',
+    outage: 'interrupción: el tracker no está disponible',
+    unknown: 'desconocido: no se puede leer el estado de las réplicas',
+    slots: (n, all) => `interrupción: ${n} de ${all} ranuras no están disponibles`,
+    shard: 'partición',
+    problems: {
+      unreachable: (names) => `ninguna réplica responde (${names})`,
+      no_quorum: (names) => `no hay quórum sin ${names}`,
+      no_leader: () => 'sin líder',
+      disk_full: (names) => `se rechazan los pares nuevos: el disco está lleno o falla en ${names}`,
+      replica_down: (names) => `sin servicio: ${names}`,
+      disk_failing: (names) => `el disco está lleno o falla en ${names}`,
+      not_fault_tolerant: () => 'con un fallo más se pierde el quórum',
+      config_behind: () => 'la última configuración aún no está en vigor',
+    },
+  },
+  shardTitle: (id) => `Partición ${id}`,
   hybrid: (version) => `Híbrido, hash v${version}`,
   passkeys: 'Passkeys',
   passkeysOff: 'El tracker ignora las passkeys porque su ajuste passkeys está en off.',

@@ -2,13 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  healthOf,
-  healthWithout,
-  instancesFromStatuses,
-  memberNameAtEndpoint,
-  type Status,
-} from './cluster.ts'
+import { instancesFromStatuses, memberNameAtEndpoint, type Status } from './cluster.ts'
 import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
 
 const makeMember = (i: number, more: object = {}) => ({
@@ -135,40 +129,8 @@ test("a partitioned former leader's late view does not lengthen the gap", () => 
   )
 })
 
-/** Returns three replicas as r0 sees them. `connections` are those to r1 and r2, and null means dead. */
-function threeReplicas(role: string, ...connections: (string | null)[]) {
-  const others = connections.map((connection, i) =>
-    makeMember(i + 1, { connection: connection ?? 'dialing' }),
-  )
-  const r0: Status = { raft: { role, members: [makeMember(0, { self: true }), ...others] } }
-  return instancesFromStatuses(
-    new Map([
-      ['r0', r0],
-      ...connections.map((connection, i) => [`r${i + 1}`, connection === null ? null : {}] as const),
-    ]),
-  )
-}
-
-test('reports dead and partitioned replicas as degraded, and a lost majority as no quorum', () => {
-  const stateOf = (...args: Parameters<typeof threeReplicas>) => healthOf(threeReplicas(...args)).state
-  assert.equal(stateOf('ROLE_LEADER', 'connected', 'connected'), 'healthy')
-  assert.equal(stateOf('ROLE_LEADER', 'connected', null), 'degraded')
-  assert.equal(stateOf('ROLE_LEADER', 'connected', 'cut'), 'degraded')
-  assert.equal(stateOf('ROLE_CANDIDATE', 'connected', null), 'electing')
-  assert.equal(stateOf('ROLE_CANDIDATE', null, null), 'no-quorum')
-  assert.equal(stateOf('ROLE_LEADER', 'cut', 'cut'), 'no-quorum')
-})
-
-test('reports a replica that knows no members as stopped or starting, and remembers its number', () => {
-  const earlier = threeReplicas('ROLE_LEADER')
-  const alone = (state: string) => instancesFromStatuses(new Map([['r0', { state }]]), earlier)
-  assert.equal(healthOf(alone('STATE_STOPPED')).state, 'stopped')
-  assert.equal(healthOf(alone('STATE_STARTING')).state, 'starting')
-  assert.equal(alone('STATE_STOPPED')[0]!.number, 1)
-})
-
-test('predicts that stopping a second replica loses the quorum', () => {
-  const degraded = threeReplicas('ROLE_LEADER', 'connected', null)
-  assert.equal(healthWithout(degraded, 'r1').state, 'no-quorum')
-  assert.equal(healthWithout(degraded, 'r2').state, 'degraded')
+test('remembers the number of a stopped replica, which does not report it', () => {
+  const running: Status = { raft: { members: [makeMember(0, { self: true })] } }
+  const earlier = instancesFromStatuses(new Map([['r0', running]]))
+  assert.equal(instancesFromStatuses(new Map([['r0', { state: 'STATE_STOPPED' }]]), earlier)[0]!.number, 1)
 })

@@ -49,7 +49,6 @@ type Member = {
   readonly lag?: string
   readonly lastContactMsAgo?: number
   readonly connection?: string
-  readonly diskFailing?: boolean
   readonly version?: string
   readonly diskBytes?: string
 }
@@ -62,12 +61,6 @@ export type Instance = {
   /** The replica's short numeric ID, or 0 if unknown. */
   readonly number: number
   readonly role: Role
-  readonly isVoter: boolean
-  /**
-   * True if it takes part in replication, as the leader sees it. Without a leader, the best connected replica
-   * decides.
-   */
-  readonly isAvailable: boolean
   /** Null if the replica did not respond. */
   readonly status: Status | null
   readonly term: number | null
@@ -97,9 +90,6 @@ export function instancesFromStatuses(
   for (const member of leader?.raft?.members ?? []) members.set(member.name, member)
   for (const [name, status] of statuses)
     if (status !== null && !members.has(name)) members.set(name, { id: name, name })
-  const [reachable = []] = (leader ? [leader] : running)
-    .map((view) => reachableFrom(view, statuses))
-    .sort((a, b) => b.length - a.length)
   return [...members.values()]
     .map((member) => {
       const status = statuses.get(member.name) ?? null
@@ -115,8 +105,6 @@ export function instancesFromStatuses(
         id: member.id,
         number: member.number ?? earlier.find(({ name }) => name === member.name)?.number ?? 0,
         status,
-        isVoter: member.voter === true,
-        isAvailable: reachable.includes(member.name),
         role:
           status === null
             ? 'lost'
@@ -141,66 +129,10 @@ export function instancesFromStatuses(
 export const asUnreachable = (instance: Instance): Instance => ({
   ...instance,
   role: 'lost',
-  isAvailable: false,
   status: null,
   lag: null,
   lastContactSeconds: null,
 })
-
-/** A member that does not respond to the web UI still counts while its last message is newer than this. */
-const MAX_SILENCE_MS = 3000
-
-/** Returns the names of the running members to which a replica can replicate, including itself. */
-const reachableFrom = (view: Status, statuses: ReadonlyMap<string, Status | null>): string[] =>
-  (view.raft?.members ?? [])
-    .filter(({ name, self, connection, diskFailing, lastContactMsAgo = Infinity }) => {
-      const status = statuses.get(name)
-      const isRunning = status ? !INACTIVE_STATES.test(status.state ?? '') : lastContactMsAgo < MAX_SILENCE_MS
-      return isRunning && !diskFailing && (self || connection === 'connected')
-    })
-    .map(({ name }) => name)
-
-export type Health = {
-  readonly state: 'healthy' | 'degraded' | 'electing' | 'no-quorum' | 'stopped' | 'starting'
-  /** The leader's name, or empty. */
-  readonly leader: string
-  readonly voters: number
-  /** Number of available voters. */
-  readonly available: number
-  /** Number of voters that a commit needs. */
-  readonly quorum: number
-  /** Names of the unavailable replicas, including learners. */
-  readonly unavailable: readonly string[]
-}
-
-export function healthOf(instances: readonly Instance[]): Health {
-  const voters = instances.filter(({ isVoter }) => isVoter)
-  const available = voters.filter(({ isAvailable }) => isAvailable).length
-  const quorum = Math.floor(voters.length / 2) + 1
-  const leader = instances.find(({ role }) => role === 'leader')?.name ?? ''
-  const unavailable = instances.filter(({ isAvailable }) => !isAvailable).map(({ name }) => name)
-  // A leader that has lost its majority keeps its role for a moment, but cannot commit.
-  // Only a running replica reports the members.
-  const state =
-    voters.length === 0
-      ? instances.some(({ role }) => role === 'stopped')
-        ? 'stopped'
-        : 'starting'
-      : available < quorum
-        ? 'no-quorum'
-        : leader === ''
-          ? 'electing'
-          : unavailable.length > 0
-            ? 'degraded'
-            : 'healthy'
-  return { state, leader, voters: voters.length, available, quorum, unavailable }
-}
-
-/** Returns the health that the cluster would have without the replica `name`. */
-export const healthWithout = (instances: readonly Instance[], name: string): Health =>
-  healthOf(
-    instances.map((instance) => (instance.name === name ? { ...instance, isAvailable: false } : instance)),
-  )
 
 /** Returns the HTTP announce URL for a passkey. `hostname` is used if the replica has no `--public-url`. */
 export function announceUrlWithPasskey(

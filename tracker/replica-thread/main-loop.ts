@@ -15,7 +15,7 @@ import { createShardController } from './shard.ts'
 import { ReplicaShutdown } from './shutdown.ts'
 import { Sleeper } from './sleeper.ts'
 import type { ReplicaStartupResources } from './startup.ts'
-import type { MainLoopState } from './status.ts'
+import { isServing, type MainLoopState } from './status.ts'
 
 /** Interval between syncs of the log's checkpoint file. */
 const LOG_FLUSH_INTERVAL_MS = 1000
@@ -165,7 +165,7 @@ export class MainLoop implements MainLoopState {
     void network?.findLostMembers(nowMs)
     this.components.webSocketRelay.reportReachableMembers()
     // Report a member's restart at once, so that all members can detect an old copy of its data directory.
-    statusReports.send(nowMs, incarnations.saveUrgency === 'now')
+    statusReports.send(nowMs, incarnations.saveUrgency === 'now', isServing(this.components, nowMs))
     void incarnations.save(log)
     if (!member.replica.isLeader) return
     // If reelected while draining, transfer leadership again.

@@ -9,6 +9,7 @@ import { monotonicMs } from '../threads/state.ts'
 import { proposeEntry } from './commands.ts'
 import type { ReplicaComponents } from './components.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
+import { memberStatusesOf } from './status.ts'
 
 /** Announces per second for one torrent at which its shard should get a read replica. */
 const HOT_TORRENT_RATE = 20_000
@@ -31,6 +32,17 @@ export function createShardController(
     leaderTerm: () => (member.replica.isLeader && !shutdown.isShuttingDown ? member.term : 0),
     leaderAddress: () => members().find(({ id }) => id === member.replica.status.leader)?.address ?? '',
     memberAddresses: () => members().map(({ address }) => address),
+    memberStates: () =>
+      memberStatusesOf(components, components.log.writeFailure?.message ?? '', monotonicMs()).map(
+        ({ name, address, isVoter, reachable, serving, diskFailing }) => ({
+          name,
+          address,
+          voter: isVoter,
+          reachable,
+          serving,
+          diskFailing,
+        }),
+      ),
     propose: async (entry) =>
       (await mainLoopCallbacks.runAndWakeLoop(() => proposeEntry(components, shutdown, entry))) ===
       'committed',

@@ -23,6 +23,8 @@ export type MemberReport = {
   /** host:port of the control API, or '' if it listens on loopback only. */
   readonly control: string
   readonly draining: boolean
+  /** True while the member holds a lease and serves announces. */
+  readonly serving: boolean
   /** The cluster version that this member currently agrees to upgrade to, or 0 for none. */
   readonly agreedUpgradeVersion: number
   /** The member number configured with `--id`, or 0 for none. */
@@ -76,6 +78,7 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
       diskBytes: count('diskBytes'),
       control: text('control'),
       draining: n.draining === true,
+      serving: n.serving === true,
       agreedUpgradeVersion: count('agreedUpgradeVersion'),
       number: Math.min(count('number'), MAX_MEMBER_NUMBER),
       observedAddresses: parseAddresses(n.observedAddresses),
@@ -108,7 +111,7 @@ export type MemberReportsOptions = {
   /** Called when another member reports having seen a member at a new address. */
   readonly onObservedAddress?: (observed: AdvertisedAddress) => void
   /** Returns this replica's current status. */
-  readonly ownReport: () => Omit<MemberReport, 'draining' | 'transferTerm' | 'transferTarget'>
+  readonly ownReport: () => Omit<MemberReport, 'draining' | 'serving' | 'transferTerm' | 'transferTarget'>
 }
 
 /** Sends this member's status reports and stores the latest report of every other member. */
@@ -118,14 +121,18 @@ export class MemberReports {
   private lastReportSentAtMs = Number.NEGATIVE_INFINITY
   private lastLeadershipTransfer = { term: 0, to: 0 }
   draining = false
+  /** The serving state in the last report that was sent. */
+  private serving = false
 
   constructor(options: MemberReportsOptions) {
     this.options = options
   }
 
-  /** Sends a report to all other members if one is due, or if `immediately` is set. */
-  send(nowMs: number, immediately = false): void {
-    if (!immediately && nowMs < this.lastReportSentAtMs + REPORT_INTERVAL_MS) return
+  /** Sends a report to all other members if one is due, if `serving` has changed, or if `immediately` is set. */
+  send(nowMs: number, immediately = false, serving = this.serving): void {
+    if (!immediately && serving === this.serving && nowMs < this.lastReportSentAtMs + REPORT_INTERVAL_MS)
+      return
+    this.serving = serving
     this.lastReportSentAtMs = nowMs
     const others = this.options.otherMemberIds()
     if (others.length === 0) return
@@ -174,6 +181,12 @@ export class MemberReports {
 
   private ownReport(): MemberReport {
     const { term, to } = this.lastLeadershipTransfer
-    return { ...this.options.ownReport(), draining: this.draining, transferTerm: term, transferTarget: to }
+    return {
+      ...this.options.ownReport(),
+      draining: this.draining,
+      serving: this.serving,
+      transferTerm: term,
+      transferTarget: to,
+    }
   }
 }

@@ -8,6 +8,9 @@ import { SERVING } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import type { ReplicaComponents } from './components.ts'
 
+/** A member that has missed this many milliseconds of status reports counts as unreachable. */
+const MAX_SILENCE_MS = 3000
+
 /** The part of a replica's status that its main loop keeps. */
 export type MainLoopState = {
   readonly diskError: string
@@ -65,8 +68,7 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     /** The current write error or the error of the last snapshot, or '' if there is none. */
     diskError: diskError || (replica.snapshots.lastError?.message ?? ''),
     /** True while the replica holds a lease and serves announces. */
-    serving: servingState.state === SERVING && member.canServeReads(nowMs),
-    isRejectingWrites: member.lacksWritableMajority,
+    serving: isServing(parts, nowMs),
     busyLoopIterationCount: replica.processedReadyCount,
     logSyncCount: replica.logWriteCount,
     totalLogSyncSeconds: loopStats.totalSyncMs / 1000,
@@ -79,6 +81,9 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     consistency: options.consistency ?? 'committed',
   }
 }
+
+export const isServing = ({ servingState, member }: ReplicaComponents, nowMs: number): boolean =>
+  servingState.state === SERVING && member.canServeReads(nowMs)
 
 /** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
 const describeShortIdConflict = ({
@@ -132,7 +137,7 @@ const nextClusterVersionUpgrade = (
   )
 }
 
-const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: number) => {
+export const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: number) => {
   const { identity, network, statusReports, roster, membersMachine } = parts
   const { replica, peers } = parts.member
   const { voters, votersOutgoing, learners, learnersNext } = replica.confState
@@ -146,6 +151,9 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
     const connection = connections.get(id)
     const known = progress.get(id)
     const matchIndex = isLocalReplica ? status.lastIndex : (known?.match ?? null)
+    const msSinceContact = isLocalReplica ? 0 : peerState && nowMs - peerState.lastContactAtMs
+    const reachable =
+      isLocalReplica || (connection?.state === 'connected' && (msSinceContact ?? Infinity) < MAX_SILENCE_MS)
     return {
       id,
       name: roster.nameOf(id),
@@ -160,7 +168,9 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
       matchIndex,
       lagInLogEntries: matchIndex === null ? null : Math.max(0, status.lastIndex - matchIndex),
       /** Time since the last frame from the member, or null if none has arrived. */
-      msSinceContact: isLocalReplica ? 0 : peerState === null ? null : nowMs - peerState.lastContactAtMs,
+      msSinceContact,
+      reachable,
+      serving: isLocalReplica ? isServing(parts, nowMs) : reachable && report?.serving === true,
       /** True if the member reports that its disk writes fail. */
       diskFailing: isLocalReplica ? diskError !== '' : (peerState?.diskFailing ?? false),
       /** The highest cluster version that the member supports, or 0 if it is unknown. */

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { healthOf, type ReplicaState } from '@skep/wire/tracker/health.ts'
 import type { ListedShard, ObservedCluster, ObservedShard, ObservedSharding } from '../../api/observed.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../../api/types.ts'
 import { validateCluster } from '../../api/validate.ts'
@@ -49,6 +50,14 @@ function shard(
   }
 }
 
+const SERVING = { voter: true, reachable: true, serving: true }
+/** Returns the health of two shards, of which shard 1 has this replica. */
+const healthWith = (replica: ReplicaState, configBehind = false) =>
+  healthOf([
+    { slots: 512, replicas: [SERVING] },
+    { id: 1, slots: 512, replicas: [replica], configBehind },
+  ])
+
 /** Plans with the other shards in these phases, starting with shard 1. */
 function plan(
   desiredCount: number,
@@ -56,6 +65,7 @@ function plan(
   phases: ListedShard['phase'][],
   more: Partial<ObservedSharding> = {},
   lines = '',
+  health = healthWith(SERVING),
 ) {
   const listed = ['Active' as const, ...phases].map((phase, id) => ({
     id,
@@ -64,7 +74,7 @@ function plan(
     slots: phase === 'Active' ? 512 : 0,
     lastError: '',
   }))
-  const list = { shards: listed, pendingSlots: 0, pauseReason: '' }
+  const list = { shards: listed, pendingSlots: 0, pauseReason: '', health }
   const sharding = {
     desiredCount,
     shards,
@@ -215,4 +225,19 @@ test("another shard has a valid spec with shard 0's Secrets", () => {
     [spec.networkKey?.secretName, spec.tls?.secretName, spec.shards, spec.restoreFrom],
     ['t-network-key', 't-tls', undefined, undefined],
   )
+})
+
+test('shard 0 is Ready only while all slots are known to be available', () => {
+  const readyOf = (more: Partial<ObservedSharding>, health = healthWith(SERVING)) => {
+    const { conditions } = plan(2, [shard(1)], ['Active'], more, '', health)
+    const { status, reason, message } = conditions.find(({ type }) => type === 'Ready')!
+    return `${status} ${reason}: ${message}`
+  }
+  assert.match(readyOf({}), /^True Serving: t-0 is the leader/)
+  assert.equal(
+    readyOf({}, healthWith({ address: 'a:1' })),
+    'False SlotsUnavailable: outage: 512 of 1,024 slots are unavailable; shard 1: no replica responds (a:1)',
+  )
+  assert.match(readyOf({}, healthWith(SERVING, true)), /^True Serving: degraded.*shard 1: the latest config/)
+  assert.match(readyOf({ list: null }), /^Unknown HealthUnknown/)
 })

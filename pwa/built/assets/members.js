@@ -1,1 +1,1 @@
-import{o as e}from"./cluster.js";import{r as t}from"./api.js";async function n(){let n=await t(`Status`),r=(n.raft?.members??[]).filter(({name:e})=>e!==n.name),i=await Promise.all(r.map(({name:e})=>t(`Status`,{},e).catch(()=>null)));return t=>e(t,[n,...i])??t}export{n as memberNameResolver};
+import{f as e,r as t}from"./api.js";async function n(){let n=await t(`Status`),r=(n.raft?.members??[]).filter(({name:e})=>e!==n.name),i=await Promise.all(r.map(({name:e})=>t(`Status`,{},e).catch(()=>null)));return t=>e(t,[n,...i])??t}export{n as memberNameResolver};

@@ -1,11 +1,12 @@
-// Polls the status of all replicas once per second while the cluster screen is visible. Any replica that
-// responds supplies the member list.
+// Polls the list of shards, and the status of one shard's replicas, once per second while the cluster screen
+// is visible. Any replica that responds supplies the member list.
 
 import { batch, signal } from '@preact/signals'
 import { asUnreachable, type Instance, instancesFromStatuses, type Status } from '../../model/cluster.ts'
 import { type ClusterEvent, leaderTermsOf } from '../../model/elections.ts'
 import { appendSample, type Sample } from '../../model/history.ts'
 import { checkInvariants, INITIAL_INVARIANT_STATE } from '../../model/invariants.ts'
+import type { ShardList } from '../../model/shards.ts'
 import { CALL_TIMEOUT_MS, CallError, callClusterApi, fetchEventsSince } from './api.ts'
 
 /** Polling interval in milliseconds. */
@@ -13,6 +14,10 @@ const POLL_INTERVAL_MS = 1000
 const UNREACHABLE_TIMEOUT_MS = 800
 
 export const instances = signal<readonly Instance[]>([])
+/** The shard to which `instances` belong. */
+export const shownShard = signal(0)
+/** Null if the last poll failed, and undefined without a recent poll: an old list must not look healthy. */
+export const shardList = signal<ShardList | null | undefined>()
 /** Each responding replica's event log, by name. */
 export const events = signal<ReadonlyMap<string, readonly ClusterEvent[]>>(new Map())
 /** Metric samples, one per poll. */
@@ -26,17 +31,26 @@ export const pollError = signal('')
 
 /** Starts polling. Returns a function that stops it. */
 export function startPollingCluster(): () => void {
-  let timer = 0
   let ended = false
-  const tick = async (): Promise<void> => {
-    if (document.visibilityState === 'visible') await pollReplicas()
-    if (!ended) timer = window.setTimeout(tick, POLL_INTERVAL_MS)
+  // Each poll has its own loop, so that slow replicas do not delay the health.
+  const repeat = async (poll: () => Promise<void>): Promise<void> => {
+    if (ended) return
+    if (document.visibilityState === 'visible') await poll()
+    else shardList.value = undefined
+    window.setTimeout(() => void repeat(poll), POLL_INTERVAL_MS)
   }
-  void tick()
+  shardList.value = undefined
+  for (const poll of [pollShards, pollReplicas]) void repeat(poll)
   return () => {
     ended = true
-    clearTimeout(timer)
   }
+}
+
+async function pollShards(): Promise<void> {
+  // The replica that serves the web UI may be stopped, so name one that runs.
+  const isAnyStopped = instances.value.some(({ status }) => status && !status.raft)
+  const running = isAnyStopped ? instances.value.find(({ status }) => status?.raft) : undefined
+  shardList.value = await callClusterApi<ShardList>('ListShards', {}, running?.name).catch(() => null)
 }
 
 /**
@@ -95,6 +109,7 @@ async function pollReplicas(): Promise<void> {
         now.instances,
         seen.map(([, replicaEvents]) => leaderTermsOf(replicaEvents)),
       )
+      shownShard.value = first.raft ? (first.shard?.id ?? 0) : shownShard.value
       lastPoll = now
     })
   } catch (error) {

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { healthOf } from '@skep/wire/tracker/health.ts'
 import { dnsTxtRecordsByHost, parseAnnounceEndpoint } from './announce-list.ts'
 import { announceTiersOf, memberAnnounceEndpoints } from './endpoints.ts'
 import { formatStatusTable } from './format.ts'
@@ -123,6 +124,7 @@ test('`skep ctl status` lists the announce URL tiers with the ports actually in 
           members: addresses.map((address, i) => ({ id: BigInt(i + 1), name: `r${i}`, address })),
         },
       }),
+      healthOf(),
     )
   const lines = statusText(['10.0.0.1:5560', '10.0.0.2:5560'], 7969).split('\n').slice(-6)
   assert.deepEqual(

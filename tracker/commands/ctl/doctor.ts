@@ -1,5 +1,5 @@
-// Implements `skep ctl doctor`, which checks the replica and its host for common problems and suggests a fix
-// for each. It changes nothing.
+// Implements `skep ctl doctor`, which checks the deployment, the replica and its host for common problems and
+// suggests a fix for each. It changes nothing.
 
 import { lookup } from 'node:dns/promises'
 import { readdirSync } from 'node:fs'
@@ -8,6 +8,7 @@ import { isIP } from 'node:net'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { type Member, State, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { describeHealth, type Health, healthOf } from '@skep/wire/tracker/health.ts'
 import type { ClusterClient } from '../../admin/client/client.ts'
 import { networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/types.ts'
@@ -30,13 +31,14 @@ import {
   mtuFinding,
   receiveBufferFinding,
 } from './host-checks.ts'
+import { fetchHealth } from './status.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 export const DOCTOR_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'doctor',
     targetsOneReplica: () => true,
-    summary: 'Check this machine and the replica for problems.',
+    summary: 'Check all shards, the replica and this machine for problems.',
     runsWithoutNetworkKey: () => true,
     run: runDoctor,
   },
@@ -67,6 +69,7 @@ async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<
   const status = await client.status({}, { timeoutMs: 5000 }).catch((error: unknown) => error as Error)
   const report = status instanceof Error ? null : status
   return [
+    healthFinding(report === null ? healthOf() : await fetchHealth(client)),
     checkNodeVersion(),
     ...(status instanceof Error ? [controlApiErrorFinding(config, status)] : checkReplica(status)),
     ...(report === null
@@ -82,6 +85,12 @@ async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<
     checkOpenFileLimit(config),
     checkMemory(report?.table === undefined ? null : Number(report.table.capacityBytes)),
   ]
+}
+
+function healthFinding(health: Health): DoctorFinding {
+  const [summary, ...problems] = describeHealth(health)
+  const message = `health: ${summary}`
+  return health.state === 'healthy' ? goodFinding(message) : failureFinding(message, problems.join('; '))
 }
 
 function checkNodeVersion(): DoctorFinding {
@@ -105,7 +114,7 @@ export function controlApiErrorFinding(
   )
 }
 
-export function checkReplica({ name, state, warnings, disk, notReady }: StatusResponse): DoctorFinding[] {
+export function checkReplica({ name, state, warnings, notReady }: StatusResponse): DoctorFinding[] {
   const reason = notReady === '' ? '' : ` (${notReady})`
   const serving =
     state === State.SERVING
@@ -114,10 +123,7 @@ export function checkReplica({ name, state, warnings, disk, notReady }: StatusRe
           `replica ${name} is ${State[state].toLowerCase()} and not serving announces${reason}`,
           "check the replica's log and skep ctl status",
         )
-  const full = disk?.full
-    ? [failureFinding("the replica's disk is full", 'free some space; the replica resumes automatically')]
-    : []
-  return [serving, ...full, ...warnings.map((warning) => warningFinding(warning, ''))]
+  return [serving, ...warnings.map((warning) => warningFinding(warning, ''))]
 }
 
 /** Checks whether client IP addresses are preserved. */

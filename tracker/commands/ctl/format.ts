@@ -15,6 +15,7 @@ import {
   State,
   type StatusResponse,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { describeHealth, type Health } from '@skep/wire/tracker/health.ts'
 import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
 import { announcePortsOf, clusterAnnounceTiers } from './endpoints.ts'
 
@@ -22,28 +23,32 @@ import { announcePortsOf, clusterAnnounceTiers } from './endpoints.ts'
 export const protoJson = <Schema extends DescMessage>(schema: Schema, message: MessageShape<Schema>) =>
   toJson(schema, message, { alwaysEmitImplicit: true })
 
-export function formatStatusTable({
-  name,
-  version,
-  uptimeSeconds,
-  state,
-  raft,
-  table: swarm,
-  disk,
-  load,
-  warnings,
-  notReady,
-  draining,
-  bootstrapPendingReason,
-  udpPort,
-  httpPort,
-  httpsOnly,
-  publicUrls,
-  passkeys,
-  shard,
-}: StatusResponse): string {
+export function formatStatusTable(
+  {
+    name,
+    version,
+    uptimeSeconds,
+    state,
+    raft,
+    table: swarm,
+    disk,
+    load,
+    warnings,
+    notReady,
+    draining,
+    bootstrapPendingReason,
+    udpPort,
+    httpPort,
+    httpsOnly,
+    publicUrls,
+    passkeys,
+    shard,
+  }: StatusResponse,
+  health: Health,
+): string {
   const share = (used = 0n, capacity = 0n): string => `${formatNumber(used)} of ${formatNumber(capacity)}`
   const rows = [
+    ...describeHealth(health).map((line, i) => [i === 0 ? 'health' : '', line]),
     [
       'replica',
       `${name}${formatMemberIdSuffix(raft?.members.find((m) => m.self))}, version ${version}, up ${formatMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,

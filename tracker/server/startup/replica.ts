@@ -2,6 +2,7 @@
 // order. If any part fails, the whole replica stops.
 
 import { randomInt } from 'node:crypto'
+import type { Health } from '@skep/wire/tracker/health.ts'
 import { loadAccessListFiles } from '../../admin/access/lists.ts'
 import { createClusterStateEditor } from '../../admin/control/changes.ts'
 import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
@@ -199,7 +200,7 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions
 async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: StopFunctions) {
   const { config, log, controlListener, tls, forMainThread, replica, httpPort, store, shared, udp } = core
   const statsSources: StatsSources = { ...core, peerTotals: createPeerTotalsScanner(store) }
-  const report = startStatusReporter(statsSources)
+  const report = startStatusReporter(statsSources, (): Promise<Health> => shardOperations.shardAdmin.health())
   stops.push(report.stop)
   const namedPeers = new NamedPeers()
   const shardOperations = createShardOperations(store, shared.shards.channels, report.status)

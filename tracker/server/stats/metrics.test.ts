@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
+import { healthOf } from '@skep/wire/tracker/health.ts'
 import { PASSKEY_METRICS } from '../../admin/control/passkey-metrics.ts'
 import { CONTROL_COUNTER_HELP, createControlCounters } from '../../admin/control/server.ts'
 import { ANNOUNCE_REQUEST, RequestCounts, RPC, sumRequestCounts } from '../../announce/counts.ts'
@@ -70,6 +71,11 @@ const readLocalStats = (): LocalStats => ({
   backupStats: { ageSeconds: 90, sizeBytes: 4096, failureCount: 2 },
 })
 
+const HALF_UNREACHABLE = healthOf([
+  { slots: 512, replicas: [{ voter: true, reachable: true, serving: true }] },
+  { id: 1, slots: 512, replicas: [{}] },
+])
+
 /** Parses the text format into a map from name and labels to value. */
 function parseSamples(text: string): Map<string, number> {
   const found = new Map<string, number>()
@@ -83,7 +89,11 @@ function parseSamples(text: string): Map<string, number> {
 }
 
 test('every metric is exported under its name, also on a second scrape', async () => {
-  const metrics = createMetrics(readLocalStats, async () => SAMPLE_REPLICA_STATS)
+  const metrics = createMetrics(
+    readLocalStats,
+    async () => SAMPLE_REPLICA_STATS,
+    async () => HALF_UNREACHABLE,
+  )
   try {
     await metrics.text()
     const found = parseSamples(await metrics.text())
@@ -105,6 +115,11 @@ test('every metric is exported under its name, also on a second scrape', async (
       skep_raft_commit_index: 1000,
       skep_log_sync_seconds_total: 0.25,
       skep_serving: 1,
+      'skep_health{state="outage"}': 1,
+      'skep_health{state="healthy"}': 0,
+      'skep_health_problems{problem="unreachable"}': 1,
+      'skep_health_problems{problem="no_quorum"}': 0,
+      skep_unavailable_slots: 512,
       skep_disk_full: 0,
       'skep_peers{family="webrtc"}': 3,
       'skep_websocket_events_total{event="offers"}': 13,
@@ -120,7 +135,11 @@ test('every metric is exported under its name, also on a second scrape', async (
 })
 
 test('each event counter metric exports exactly its declared values of the `event` label', async () => {
-  const metrics = createMetrics(readLocalStats, async () => SAMPLE_REPLICA_STATS)
+  const metrics = createMetrics(
+    readLocalStats,
+    async () => SAMPLE_REPLICA_STATS,
+    async () => HALF_UNREACHABLE,
+  )
   try {
     const found = [...parseSamples(await metrics.text()).keys()]
     for (const [name, events] of Object.entries(EVENT_LABELS_BY_METRIC)) {
@@ -133,12 +152,18 @@ test('each event counter metric exports exactly its declared values of the `even
 })
 
 test('if the replica thread does not respond, its Raft metrics are omitted and the others are still exported', async () => {
-  const metrics = createMetrics(readLocalStats, () => Promise.reject(new Error('silent')))
+  const metrics = createMetrics(
+    readLocalStats,
+    () => Promise.reject(new Error('silent')),
+    async () => healthOf(),
+  )
   try {
     const found = parseSamples(await metrics.text())
     assert.equal(found.get('skep_torrents'), 2)
     assert.equal(found.has('skep_raft_term'), false)
     assert.equal(found.has('skep_serving'), false)
+    assert.equal(found.get('skep_health{state="unknown"}'), 1)
+    assert.equal(found.has('skep_unavailable_slots'), false)
   } finally {
     metrics.stop()
   }

@@ -6,6 +6,7 @@ import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import { PROCESS_METRICS } from '@skep/runtime/process-metrics.ts'
 import { Counter, Gauge, Registry } from '@skep/runtime/prometheus.ts'
+import { HEALTH_MESSAGES, HEALTH_STATES, type Health } from '@skep/wire/tracker/health.ts'
 import { CONTROL_COUNTER_HELP } from '../../admin/control/server.ts'
 import { HTTP_COUNTER_HELP } from '../../frontend/http/request/counters.ts'
 import { UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'
@@ -15,6 +16,7 @@ import type { LocalStats, ReplicaStats } from './stats.ts'
 
 type MetricValues = LocalStats & {
   readonly replicaStats: ReplicaStats | null
+  readonly health: Health
 
   /**
    * The main thread's event loop delay since the last scrape, in seconds: median, 99th percentile and
@@ -214,6 +216,29 @@ export const METRICS: readonly Metric[] = [
   ),
   defineGauge('skep_websockets', 'Open WebSockets of browsers', (f) => f.webSocketCounters.socketsNow ?? 0),
   defineGauge(
+    'skep_health',
+    '1 for the health of the whole deployment as this replica sees it, 0 for the other states',
+    ({ health }) => Object.fromEntries(HEALTH_STATES.map((state) => [state, Number(state === health.state)])),
+    'state',
+  ),
+  defineGauge(
+    'skep_health_problems',
+    'Shards that have this problem',
+    ({ health }) =>
+      Object.fromEntries(
+        Object.keys(HEALTH_MESSAGES.problems).map((problem) => [
+          problem,
+          health.problems.filter(({ kind }) => kind === problem).length,
+        ]),
+      ),
+    'problem',
+  ),
+  defineGauge(
+    'skep_unavailable_slots',
+    'Slots for which no new peer can be stored, of 1,024 in all shards; absent if the health is unknown',
+    ({ health }) => (health.state === 'unknown' ? null : health.unavailableSlots),
+  ),
+  defineGauge(
     'skep_serving',
     '1 while the replica has a valid lease and serves announces',
     fromReplica((r) => Number(r.serving)),
@@ -355,6 +380,7 @@ export const METRICS: readonly Metric[] = [
 export function createMetrics(
   readLocalStats: () => LocalStats,
   readReplicaStats: () => Promise<ReplicaStats>,
+  readHealth: () => Promise<Health>,
 ): { text(): Promise<string>; stop(): void } {
   const registry = new Registry()
   const delay = monitorEventLoopDelay({ resolution: 20 })
@@ -376,6 +402,7 @@ export function createMetrics(
       // If the replica thread does not respond, its metrics are omitted.
       const replicaStats = await readReplicaStats().catch(() => null)
       const values: MetricValues = {
+        health: await readHealth(),
         ...readLocalStats(),
         replicaStats,
         eventLoopDelaySeconds: {

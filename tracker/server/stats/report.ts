@@ -1,6 +1,7 @@
 // Connects a replica's statistics, metrics and probes (stats.ts, metrics.ts, tick.ts) to the HTTP front end
 // and to the control API's Status call.
 
+import type { Health } from '@skep/wire/tracker/health.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { localShardStatusOf } from '../../shard/api/admin.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -9,16 +10,17 @@ import { localStatsOf, replicaStatsOf, type StatsSources, statsJsonOf, statusMes
 import { startTicker } from './tick.ts'
 
 /** Starts the tick and the metrics. Returns the handlers of /stats, /metrics, the probes and Status. */
-export function startStatusReporter(sources: StatsSources) {
+export function startStatusReporter(sources: StatsSources, readHealth: () => Promise<Health>) {
   const { config, replica, udp, controlListener } = sources
   const ticker = startTicker(sources)
   const metrics = createMetrics(
     () => localStatsOf(sources),
     () => replica.status().then(replicaStatsOf),
+    readHealth,
   )
   const shardRoutes = new ShardRoutes(sources.store)
   return {
-    stats: () => statsJsonOf(sources, ticker),
+    stats: async () => statsJsonOf(sources, ticker, await readHealth()),
     metricsText: metrics.text,
     ready: ticker.checkReadiness,
     live: ticker.checkLiveness,

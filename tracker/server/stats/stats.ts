@@ -11,6 +11,7 @@ import {
   State,
   type TransferSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { describeHealth, type Health } from '@skep/wire/tracker/health.ts'
 import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { toSettingsMessage } from '../../admin/control/settings.ts'
@@ -62,7 +63,7 @@ export const responseCountOf = ({ udp, http }: StatsSources): number =>
   udp.counters().responses + (http?.counters().responses ?? 0) + (http?.webSocketCounters().responses ?? 0)
 
 /** Returns the JSON body of /stats. */
-export async function statsJsonOf(sources: StatsSources, ticker: Ticker): Promise<object> {
+export async function statsJsonOf(sources: StatsSources, ticker: Ticker, health: Health): Promise<object> {
   const { store, servingState, peerTotals } = sources
   const status = await sources.replica.status()
   const table = tableStatsOf(sources)
@@ -77,6 +78,8 @@ export async function statsJsonOf(sources: StatsSources, ticker: Ticker): Promis
     members: status.members.length,
     leader: memberLabel(status, status.leaderId),
     serving: status.serving,
+    health: health.state,
+    healthSummary: describeHealth(health)[0],
     torrents: table.torrentCount,
     peers: table.ipv4PeerCount + table.ipv6PeerCount + table.webTorrentPeerCount,
     browsers: table.webTorrentPeerCount,
@@ -222,6 +225,8 @@ const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSc
   controlAddress: member.controlAddress,
   replaces: BigInt(member.replacedVoterId),
   draining: member.draining,
+  reachable: member.reachable,
+  serving: member.serving,
   ...(member.appliedIndex !== null && { appliedIndex: BigInt(member.appliedIndex) }),
   ...(member.diskUsageBytes !== null && { diskBytes: BigInt(member.diskUsageBytes) }),
   ...(member.matchIndex !== null && { matchIndex: BigInt(member.matchIndex) }),
@@ -309,14 +314,9 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   if (status.shortIdConflictMessage !== '') warnings.push(status.shortIdConflictMessage)
   for (const { name, address } of status.membersWithNewAddress)
     warnings.push(`${name} has moved to ${address}; the leader will update its address automatically`)
-  for (const member of status.members) {
-    const { name, connectionState, connectionDetail } = member
+  for (const { name, connectionState, connectionDetail } of status.members)
     if (connectionState === 'refused')
       warnings.push(`${name} rejects connections from this replica: ${connectionDetail}`)
-    if (member.diskFailing && !member.isLocalReplica) warnings.push(`disk writes are failing on ${name}`)
-  }
-  if (status.isRejectingWrites)
-    warnings.push('disk writes are failing on a majority of the voters: changes are rejected')
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
   for (const [label, used, capacity] of [

@@ -6,6 +6,7 @@ import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import * as proto from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { type Health, healthOf } from '@skep/wire/tracker/health.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
 import { ALL_SLOTS, CONFIG_SHARD, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -36,6 +37,7 @@ const ERROR_CODES = {
   unavailable: Code.Unavailable,
 }
 const TOP_TORRENT_COUNT = 10
+const HEALTH_MAX_AGE_MS = 1000
 
 type ShardListing = MessageInitShape<typeof proto.ListShardsResponseSchema>
 type ShardMessage = MessageInitShape<typeof proto.ShardSchema>
@@ -68,6 +70,7 @@ export class ShardAdmin {
   private readonly readStatus: ReadStatus
   /** The collection in progress. Concurrent listings share it. */
   private pendingLoad: Promise<DeploymentLoad> | null = null
+  private recentHealth: Promise<Health> | null = null
 
   constructor(store: Store, channels: ShardChannels, readStatus: ReadStatus) {
     this.store = store
@@ -105,6 +108,25 @@ export class ShardAdmin {
         })),
       localShard: routes.localShard,
     }
+  }
+
+  /**
+   * Returns the health of the deployment. Anybody can read the metrics, so calls within a second share one
+   * listing.
+   */
+  health(): Promise<Health> {
+    if (this.recentHealth === null) {
+      this.recentHealth = this.list(false).then(
+        ({ shards }) => healthOf(shards),
+        () => healthOf(),
+      )
+      void this.recentHealth
+        .then(() => setTimeout(HEALTH_MAX_AGE_MS, null, { ref: false }))
+        .then(() => {
+          this.recentHealth = null
+        })
+    }
+    return this.recentHealth
   }
 
   /**
@@ -174,11 +196,9 @@ export class ShardAdmin {
   private async describeOnlyShard(): Promise<ShardMessage> {
     const { store } = this
     const { raft, load } = create(proto.StatusResponseSchema, await this.readStatus())
-    const replicas = (raft?.members ?? []).map(({ id, address, name, controlAddress }) => ({
-      address,
-      name,
-      controlAddress,
-      isLeader: id === raft?.leaderId,
+    const replicas = (raft?.members ?? []).map(({ $typeName, ...member }) => ({
+      ...member,
+      isLeader: member.id === raft?.leaderId,
     }))
     return {
       phase: ShardPhase.ACTIVE,
@@ -212,9 +232,16 @@ export class ShardAdmin {
   }
 }
 
+const connectednessOf = (members: ReplicaReport['members']): number =>
+  members.reduce((sum, { reachable, serving }) => sum + Number(reachable) + Number(serving), 0)
+
 function shardMessageOf(shard: ShardInfo, owners: readonly number[], load: DeploymentLoad): ShardMessage {
   const replicas = load.replicas.filter((replica) => replica.shard === shard.id)
   const leader = replicas.find(({ report }) => report?.isLeader)?.report
+  // A replica on the smaller side of a partition, even a former leader, must not speak for its shard.
+  const [members = replicas.map(({ address }) => ({ address }))] = replicas
+    .flatMap(({ report }) => (report ? [report.members] : []))
+    .sort((a, b) => connectednessOf(b) - connectednessOf(a))
   const slots = ALL_SLOTS.filter((slot) => owners[slot] === shard.id)
   return {
     id: shard.id,
@@ -225,12 +252,10 @@ function shardMessageOf(shard: ShardInfo, owners: readonly number[], load: Deplo
     torrents: BigInt(leader?.torrents ?? 0),
     peers: BigInt(leader?.peers ?? 0),
     requestsPerSecond: slots.reduce((sum, slot) => sum + load.slotRates[slot]!, 0),
-    replicas: replicas.map(({ address, report }) => ({
-      address,
-      name: report?.name ?? '',
-      controlAddress: report?.controlAddress ?? '',
-      isLeader: report?.isLeader ?? false,
-    })),
+    replicas: members.map((member) => {
+      const report = replicas.find(({ address }) => address === member.address)?.report
+      return { ...member, controlAddress: report?.controlAddress ?? '', isLeader: report?.isLeader ?? false }
+    }),
     readReplicas: shard.readReplicas,
     fill: leader?.fill ?? 0,
     lastError: leader?.lastError ?? '',

@@ -2,6 +2,8 @@
 
 import type { ConfigProgress } from '../../swarm/slots/commands.ts'
 import type { ConfigReport } from '../../swarm/slots/config.ts'
+import type { ReplicaState } from '@skep/wire/tracker/health.ts'
+import type { ConfigProgress } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import {
@@ -40,6 +42,7 @@ export type ReplicaReport = {
   readonly name: string
   readonly controlAddress: string
   readonly isLeader: boolean
+  readonly members: readonly ReplicaState[]
   readonly torrents: number
   readonly peers: number
   readonly fill: number

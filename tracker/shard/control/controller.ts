@@ -125,6 +125,7 @@ export class ShardController {
       name: host.name,
       controlAddress: host.controlAddress,
       isLeader,
+      members: host.memberStates(),
       torrents: store.torrentCount,
       peers: store.peerCount,
       fill: fillOf(store),

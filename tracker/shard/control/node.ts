@@ -2,6 +2,7 @@
 // other shards. Time, the log and the network come from a `ShardHost`, so the
 // simulator runs the same code as a real replica.
 
+import type { ReplicaState } from '@skep/wire/tracker/health.ts'
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import { importBlocker } from '../../swarm/slots/applier.ts'
 import { type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
@@ -27,6 +28,8 @@ export type ShardHost = {
   /** Returns the replica address of this shard's leader, or '' if it is unknown. */
   leaderAddress(): string
   memberAddresses(): string[]
+  /** Returns this shard's members as this replica sees them. */
+  memberStates(): ReplicaState[]
   /** Resolves with true once the entry is applied. After false, it may still be applied. */
   propose(entry: Uint8Array): Promise<boolean>
   readonly call: SendCall

@@ -118,6 +118,7 @@ export class SimReplica {
       leaderTerm: () => this.believedTerm,
       leaderAddress: () => shard.leader?.address ?? '',
       memberAddresses: () => shard.replicas.map(({ address }) => address),
+      memberStates: () => [],
       propose: (entry) => whileRunning(shard.propose(this, entry)),
       call: (address, call, payload) => whileRunning(deployment.call(this, address, call, payload)),
       nowMs: () => clock.now(),

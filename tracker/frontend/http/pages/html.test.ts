@@ -18,6 +18,8 @@ const stats = {
   warnings: ['the disk is <full> & "done"'],
   log: { bytes: 5_242_880, applied: 9 },
   udp: { pendingNow: 1, bad_magic: 2 },
+  health: 'healthy',
+  healthSummary: 'healthy',
 }
 let ready = { ok: true, reason: 'serving' }
 const { port } = await setUp(null, { stats: () => stats, ready: () => ready })
@@ -32,6 +34,12 @@ const page = async (path: string, accept = BROWSER_ACCEPT) => {
     text: body.toString(),
   }
 }
+
+test('the pages of a ready replica are not green while another shard is unavailable', async () => {
+  Object.assign(stats, { health: 'outage', healthSummary: 'outage: 512 slots' })
+  for (const path of ['/', '/stats']) assert.match((await page(path)).text, /"state bad".*outage: 512 slots/)
+  stats.health = 'healthy'
+})
 
 test('the start page shows readiness, statistics and announce URLs', async () => {
   const { type, text } = await page('/')

@@ -43,10 +43,15 @@ ${body}
 </html>
 `
 
-/** Renders the readiness banner. */
-const readinessHtml = ({ ok, reason, note = '' }: ProbeResult): string =>
-  `<p class="state${ok ? '' : ' bad'}"><b>${ok ? 'Ready' : 'Not ready'}</b>` +
-  `<span>${escapeHtml(ok ? note : reason)}</span></p>`
+/** Renders the banner. It is green only if this replica is ready and the whole deployment is healthy. */
+const readinessHtml = (
+  { ok, reason, note = '' }: ProbeResult,
+  { health, healthSummary = '' }: Stats,
+): string => {
+  const title = !ok ? 'Not ready' : health === 'healthy' ? 'Ready' : 'Not healthy'
+  const text = title === 'Not healthy' ? String(healthSummary) : ok ? note : reason
+  return `<p class="state${title === 'Ready' ? '' : ' bad'}"><b>${title}</b><span>${escapeHtml(text)}</span></p>`
+}
 
 /**
  * Returns the announce URLs for a request's Host header, which is replaced by localhost if it is not a valid
@@ -93,7 +98,7 @@ export function startPage(
     'Skep: a BitTorrent tracker',
     `<h1>Skep</h1>
 <p>This is a BitTorrent tracker. It helps peers find each other and hosts no files.</p>
-${readinessHtml(ready)}
+${readinessHtml(ready, stats)}
 <h2>Announce URLs</h2>
 ${stats.passkeys === 'required' ? PRIVATE_TRACKER_NOTICE : announceUrlsHtml(urls)}
 ${rows.length === 0 ? '' : `<h2>Current activity</h2>\n${statisticsListHtml(rows.map((key) => [key, stats[key]]))}`}
@@ -115,7 +120,7 @@ export function statsPage(version: string, ready: ProbeResult, stats: Stats): st
   const plain: [string, unknown][] = []
   const groups: string[] = []
   for (const [key, value] of Object.entries(stats)) {
-    if (key === 'warnings') continue
+    if (key === 'warnings' || key === 'healthSummary') continue
     if (typeof value !== 'object' || value === null) plain.push([key, value])
     else
       groups.push(
@@ -127,7 +132,7 @@ export function statsPage(version: string, ready: ProbeResult, stats: Stats): st
   return page(
     'Skep: statistics',
     `<h1>Statistics</h1>
-${readinessHtml(ready)}
+${readinessHtml(ready, stats)}
 ${warningList.length === 0 ? '' : `<h2>Warnings</h2>\n<ul>${warningList.map((w) => `<li>${escapeHtml(String(w))}</li>`).join('')}</ul>`}
 <h2>Replica</h2>
 ${statisticsListHtml(plain)}

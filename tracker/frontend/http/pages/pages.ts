@@ -90,7 +90,8 @@ export async function renderPage(
     case '/': {
       // If the statistics fail, the start page still shows the announce URLs.
       const figures = (await Promise.resolve(sources.stats()).catch(() => ({}))) as Stats
-      const shown = hidesStats ? { passkeys: figures.passkeys } : figures
+      const { passkeys, health, healthSummary } = figures
+      const shown = hidesStats ? { passkeys, health, healthSummary } : figures
       return htmlPage(startPage(announce, version, ready(), shown))
     }
     case '/stats': {

@@ -470,6 +470,20 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
    * @generated from field: uint32 number = 19;
    */
   number: number;
+
+  /**
+   * The member is connected and has sent a message in the last three seconds, or is the responding replica.
+   *
+   * @generated from field: bool reachable = 20;
+   */
+  reachable: boolean;
+
+  /**
+   * The member is reachable and has a lease, so it serves announces.
+   *
+   * @generated from field: bool serving = 21;
+   */
+  serving: boolean;
 };
 
 /**
@@ -2886,13 +2900,15 @@ export declare type ShardReplica = Message<"skep.cluster.v1.ShardReplica"> & {
   address: string;
 
   /**
-   * The name and the address of the control API. Both are empty if the replica did not respond.
+   * Empty if no replica of the shard responded.
    *
    * @generated from field: string name = 2;
    */
   name: string;
 
   /**
+   * The address of the control API. Empty if it is unknown.
+   *
    * @generated from field: string control_address = 3;
    */
   controlAddress: string;
@@ -2901,6 +2917,29 @@ export declare type ShardReplica = Message<"skep.cluster.v1.ShardReplica"> & {
    * @generated from field: bool is_leader = 4;
    */
   isLeader: boolean;
+
+  /**
+   * These fields are as in Member, from the best connected replica of the shard that responded. They are false
+   * if none did.
+   *
+   * @generated from field: bool voter = 5;
+   */
+  voter: boolean;
+
+  /**
+   * @generated from field: bool reachable = 6;
+   */
+  reachable: boolean;
+
+  /**
+   * @generated from field: bool serving = 7;
+   */
+  serving: boolean;
+
+  /**
+   * @generated from field: bool disk_failing = 8;
+   */
+  diskFailing: boolean;
 };
 
 /**

@@ -1,0 +1,86 @@
+// Tests the health of a deployment.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { describeHealth, healthOf, type ReplicaState, type ShardState } from './health.ts'
+
+const UP = { voter: true, reachable: true, serving: true }
+/** Replicas by letter: up, dead, waiting for a lease, full disk, learner, dead learner. */
+const REPLICAS: Record<string, ReplicaState> = {
+  U: UP,
+  d: { voter: true },
+  w: { ...UP, serving: false },
+  f: { ...UP, diskFailing: true },
+  L: { ...UP, voter: false },
+  l: {},
+}
+const shard = (letters: string, slots = 1024, id = 0): ShardState => ({
+  id,
+  slots,
+  replicas: [...letters].map((letter, i) => ({ ...REPLICAS[letter], name: `r${i}` })),
+})
+const summaryOf = (...shards: ShardState[]): string => {
+  const { state, unavailableSlots, problems } = healthOf(shards)
+  return [state, unavailableSlots, ...problems.map(({ kind }) => kind)].join(' ')
+}
+
+for (const [letters, expected] of Object.entries({
+  U: 'healthy 0',
+  UL: 'healthy 0',
+  UUU: 'healthy 0',
+  UU: 'degraded 0 not_fault_tolerant',
+  UUd: 'degraded 0 replica_down not_fault_tolerant',
+  UUw: 'degraded 0 replica_down not_fault_tolerant',
+  UUf: 'degraded 0 disk_failing not_fault_tolerant',
+  UUUl: 'degraded 0 replica_down',
+  UUUUd: 'degraded 0 replica_down',
+  wwd: 'outage 1024 no_leader',
+  wdd: 'outage 1024 no_quorum',
+  // A leader keeps its lease for a moment after it has lost its majority.
+  Udd: 'outage 1024 no_quorum',
+  UddLL: 'outage 1024 no_quorum',
+  UUdd: 'outage 1024 no_quorum',
+  f: 'outage 1024 disk_full',
+  Uff: 'outage 1024 disk_full',
+  Ufd: 'outage 1024 disk_full',
+  lll: 'outage 1024 unreachable',
+}))
+  test(`a shard with the replicas ${letters} is ${expected}`, () =>
+    assert.equal(summaryOf(shard(letters)), expected))
+
+test('counts the slots of all unavailable shards, and names the problem of each', () => {
+  const unreachable = { id: 2, slots: 341, replicas: [{ name: '', address: '10.0.2.1:5560' }] }
+  assert.deepEqual(describeHealth(healthOf([shard('U', 342), shard('wdd', 341, 1), unreachable])), [
+    'outage: 682 of 1,024 slots are unavailable',
+    'shard 1: no quorum without r1, r2',
+    'shard 2: no replica responds (10.0.2.1:5560)',
+  ])
+})
+
+test('a shard without slots causes no outage, and a removed one counts only if it still owns slots', () => {
+  assert.equal(summaryOf(shard('U'), shard('lll', 0, 1)), 'degraded 0 unreachable')
+  assert.equal(summaryOf(shard('U'), shard('', 0, 1)), 'healthy 0')
+  assert.equal(summaryOf(shard('U', 853), shard('', 171, 1)), 'outage 171 unreachable')
+})
+
+test('a shard that is behind on the configuration is not healthy', () => {
+  const behind = { ...shard('U', 512, 1), configBehind: true }
+  assert.equal(summaryOf(shard('U', 512), behind), 'degraded 0 config_behind')
+})
+
+test('missing knowledge is not healthy', () => {
+  assert.equal(summaryOf(), 'unknown 0')
+  assert.equal(summaryOf(shard('UUU', 512)), 'outage 512')
+  assert.equal(summaryOf({ slots: 1024, replicas: [{ name: 'r0' }] }), 'outage 1024 unreachable')
+})
+
+test('a deployment with any faulty replica is not healthy', () => {
+  const letters = fc.string({ unit: fc.constantFrom(...Object.keys(REPLICAS)), minLength: 1, maxLength: 5 })
+  fc.assert(
+    fc.property(letters, letters, (first, second) => {
+      const { state } = healthOf([shard(first, 512), shard(second, 512, 1)])
+      assert.ok(state !== 'healthy' || /^[UL]+$/.test(first + second))
+    }),
+  )
+})

@@ -1,0 +1,116 @@
+// The health of a whole deployment, computed from the shards of a ListShards response. The web UI, `skep ctl`,
+// the metrics and the operator all show this one result (docs/operations/monitoring.md).
+
+import { formatNumber } from '../format.ts'
+
+const SLOT_COUNT = 1024
+
+/** The fields of `ShardReplica` that matter for health. As in protobuf JSON, an absent flag is false. */
+export type ReplicaState = Partial<
+  Record<'name' | 'address', string> & Record<'voter' | 'reachable' | 'serving' | 'diskFailing', boolean>
+>
+
+/** The fields of `Shard` that matter for health. */
+export type ShardState = {
+  readonly id?: number
+  readonly slots?: number
+  readonly replicas?: readonly ReplicaState[]
+  readonly configBehind?: boolean
+}
+
+export const HEALTH_STATES = ['healthy', 'degraded', 'outage', 'unknown'] as const
+
+export type Health = {
+  readonly state: (typeof HEALTH_STATES)[number]
+  /** The number of slots for which no new peer can be stored. It is 0 if the state is unknown. */
+  readonly unavailableSlots: number
+  readonly isSharded: boolean
+  readonly problems: readonly Problem[]
+}
+
+type Problem = {
+  readonly kind: keyof typeof HEALTH_MESSAGES.problems
+  readonly shard: number
+  /** The names of the affected replicas, or their addresses if no replica of the shard responds. */
+  readonly replicas: readonly string[]
+}
+
+/** The English messages. `names` lists the affected replicas. */
+export const HEALTH_MESSAGES = {
+  healthy: 'healthy',
+  degraded: 'degraded, but all torrents are served',
+  outage: 'outage: the tracker is unavailable',
+  unknown: 'unknown: the state of the replicas cannot be read',
+  slots: (n: string, all: string) => `outage: ${n} of ${all} slots are unavailable`,
+  shard: 'shard',
+  problems: {
+    unreachable: (names: string) => `no replica responds (${names})`,
+    no_quorum: (names: string) => `no quorum without ${names}`,
+    no_leader: () => 'no leader',
+    disk_full: (names: string) => `new peers are rejected: the disk is full or failing on ${names}`,
+    replica_down: (names: string) => `not serving: ${names}`,
+    disk_failing: (names: string) => `the disk is full or failing on ${names}`,
+    not_fault_tolerant: () => 'one more failure loses the quorum',
+    config_behind: () => 'the latest configuration is not in effect yet',
+  },
+}
+
+/** Returns the health of a deployment. Pass no shards if the list cannot be read. */
+export function healthOf(shards: readonly ShardState[] = []): Health {
+  const problems: Problem[] = []
+  // A slot counts as available only if a working shard owns it.
+  let unavailableSlots = shards.length === 0 ? 0 : SLOT_COUNT
+  for (const { id = 0, slots = 0, replicas = [], configBehind } of shards) {
+    // Only a removed shard has neither slots nor replicas.
+    if (slots + replicas.length === 0) continue
+    const add = (kind: Problem['kind'], affected: readonly ReplicaState[] = []) =>
+      problems.push({ kind, shard: id, replicas: affected.map(({ name, address = '' }) => name || address) })
+    const unreachable = replicas.filter(({ reachable }) => !reachable)
+    const down = replicas.filter(({ serving }) => !serving)
+    const failing = replicas.filter(({ diskFailing }) => diskFailing)
+    if (unreachable.length === replicas.length) add('unreachable', unreachable)
+    else if (spareVotersOf(replicas, unreachable) < 0) add('no_quorum', unreachable)
+    else if (spareVotersOf(replicas, [...unreachable, ...failing]) < 0) add('disk_full', failing)
+    else if (down.length === replicas.length) add('no_leader')
+    else {
+      unavailableSlots -= slots
+      if (down.length > 0) add('replica_down', down)
+      if (failing.length > 0) add('disk_failing', failing)
+      // A single voter is a choice, and not a fault.
+      if (
+        replicas.filter(({ voter }) => voter).length > 1 &&
+        spareVotersOf(replicas, [...down, ...failing]) < 1
+      )
+        add('not_fault_tolerant')
+      if (configBehind) add('config_behind')
+    }
+  }
+  const known = unavailableSlots > 0 ? 'outage' : problems.length > 0 ? 'degraded' : 'healthy'
+  return {
+    state: shards.length === 0 ? 'unknown' : known,
+    unavailableSlots,
+    isSharded: shards.length > 1,
+    problems,
+  }
+}
+
+/** Returns how many voters may fail in addition to `failed`. A negative number means that there is no quorum. */
+export function spareVotersOf(replicas: readonly ReplicaState[], failed: readonly ReplicaState[]): number {
+  const voters = replicas.filter(({ voter }) => voter)
+  return voters.filter((voter) => !failed.includes(voter)).length - Math.floor(voters.length / 2) - 1
+}
+
+/** Returns a summary, followed by one line for each problem. */
+export const describeHealth = (
+  { state, unavailableSlots, isSharded, problems }: Health,
+  messages = HEALTH_MESSAGES,
+  format: (n: number) => string = formatNumber,
+): [string, ...string[]] => [
+  isSharded && state === 'outage'
+    ? messages.slots(format(unavailableSlots), format(SLOT_COUNT))
+    : messages[state],
+  ...problems.map(
+    ({ kind, shard, replicas }) =>
+      `${isSharded ? `${messages.shard} ${shard}: ` : ''}${messages.problems[kind](replicas.join(', '))}`,
+  ),
+]
