@@ -26,7 +26,7 @@ const BUILD_OUTPUT_DIR = join(import.meta.dirname, 'built')
  * both pages.
  */
 const isSharedModule = (path: string): boolean =>
-  !/^(main|app|tracker|launch|views|components.table|cluster)\b|cluster|peer-id|elections|history|invariants|\.(css|html)$/.test(
+  !/^(main|app|tracker|launch|views|components.table|cluster)\b|cluster|health|shards|wire.format|peer-id|elections|history|invariants|\.(css|html)$/.test(
     relative(import.meta.dirname, path),
   )
 

@@ -1,0 +1,33 @@
+// Evaluates the chart's alert rules with Prometheus's `promtool`, which it installs from conda-forge.
+
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { runProgram } from '../harness/processes.ts'
+import { THIS_TREE } from '../harness/release.ts'
+import { installCondaProgram } from './conda.ts'
+
+export const ALERT_RULES_PATH = join(THIS_TREE.root, 'charts/skep/files/alerts.yaml')
+
+/** The samples of each series, one per minute, in promtool's notation such as `1x5 stale`. */
+export type Series = Readonly<Record<string, string>>
+
+/** Returns the sorted names of the alerts that fire at `minute`. Rejects if the rules are invalid. */
+export async function firingAlerts(series: Series, minute: number): Promise<string[]> {
+  const promtool = await installCondaProgram('prometheus=2.34.0', 'promtool')
+  const folder = mkdtempSync(join(tmpdir(), 'skep-promtool-'))
+  try {
+    writeFileSync(join(folder, 'alerts.yaml'), readFileSync(ALERT_RULES_PATH))
+    // The test expects no alert, so promtool prints those that fire. JSON is valid YAML.
+    const query = { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: `${minute}m` }
+    const input = Object.entries(series).map(([name, values]) => ({ series: name, values }))
+    const tests = [{ interval: '1m', input_series: input, promql_expr_test: [query] }]
+    writeFileSync(join(folder, 'test.yaml'), JSON.stringify({ rule_files: ['alerts.yaml'], tests }))
+    const { code, out, err } = await runProgram([promtool, 'test', 'rules', join(folder, 'test.yaml')])
+    const names = [...`${out}${err}`.matchAll(/\{alertname="(\w+)"\}/g)].map(([, name]) => name!)
+    if (code !== 0 && names.length === 0) throw new Error(`promtool ended with ${code}: ${out}${err}`)
+    return names.sort()
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+}

@@ -1,0 +1,103 @@
+// Tests the alert rules with promtool: each kind of outage inside and outside Kubernetes, and silence while all is
+// well. pwa/e2e/outages.spec.ts evaluates the same rules with the metrics of real trackers.
+
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { ALERT_RULES_PATH, firingAlerts, type Series } from '@skep/testing/tools/prometheus.ts'
+import { parse } from 'yaml'
+import { ROOT } from './generate.ts'
+
+/** Each failure starts after minute 2, and the alerts are read six minutes later. */
+const READ_AT_MINUTE = 9
+const changesTo = (before: number, after: number | 'stale'): string =>
+  `${before}+0x2 ${after === 'stale' ? after : `${after}+0x10`}`
+
+/** What a replica exports after the failure. `up` is 0 for a dead one, and `gone` if it is no longer a target. */
+type Replica = { up?: 0 | 1 | 'gone'; serving?: number; healthy?: number; slots?: number; diskFull?: number }
+const DEGRADED = { healthy: 0 }
+const DEAD = { up: 0 } as const
+const GONE = { up: 'gone' } as const
+const outage = (slots: number, more: Replica = {}): Replica => ({ healthy: 0, slots, ...more })
+
+function seriesOf(labelsOf: (i: number) => string, replicas: readonly Replica[]): Series {
+  const entries = replicas.flatMap(({ up, serving = 1, healthy = 1, slots = 0, diskFull = 0 }, i) => {
+    const labels = labelsOf(i)
+    const samples = (before: number, after: number) => changesTo(before, up === undefined ? after : 'stale')
+    return [
+      [`up{${labels}}`, changesTo(1, up === 'gone' ? 'stale' : (up ?? 1))],
+      [`skep_serving{${labels}}`, samples(1, serving)],
+      [`skep_health{${labels},state="healthy"}`, samples(1, healthy)],
+      [`skep_unavailable_slots{${labels}}`, samples(0, slots)],
+      [`skep_disk_full{${labels}}`, samples(0, diskFull)],
+    ]
+  })
+  return Object.fromEntries(entries)
+}
+
+const OPERATOR = { 'skep_operator_leader{namespace="ops"}': changesTo(1, 1) }
+const inPod = (i: number) => `job="t-http",instance="h${i}",namespace="ns",pod="t-${i}",skep_cluster="t"`
+const SETUPS: Record<string, (replicas: readonly Replica[]) => Series> = {
+  'as the VPS guide sets it up': (all) => seriesOf((i) => `job="skep",instance="h${i}",skep_cluster="t"`, all),
+  'with another job name, no labels, and an unrelated pod that is down': (all) => ({
+    ...seriesOf((i) => `job="trackers",instance="h${i}"`, all),
+    'up{job="other",instance="x",namespace="ns",pod="x"}': changesTo(1, 0),
+  }),
+  'in Kubernetes': (all) => ({ ...seriesOf(inPod, all), ...OPERATOR }),
+}
+
+const FAILURES: Record<string, [readonly Replica[], string]> = {
+  'no failure': [[{}, {}, {}], ''],
+  'a dead single tracker': [[DEAD], 'SkepDown'],
+  'a stopped single tracker': [[{ up: 1 }], 'SkepDown'],
+  'a dead replica': [[DEAD, DEGRADED, DEGRADED], 'SkepDown SkepUnhealthy'],
+  'a replica that is no longer a target': [[GONE, DEGRADED, DEGRADED], 'SkepUnhealthy'],
+  'a replica that is cut off': [
+    [outage(1024, { serving: 0 }), DEGRADED, DEGRADED],
+    'SkepReplicaNotServing SkepUnhealthy',
+  ],
+  'a lost quorum': [[DEAD, DEAD, outage(1024, { serving: 0 })], 'SkepDown SkepNotServing SkepReplicaNotServing'],
+  'a lost shard': [[GONE, outage(341), outage(341)], 'SkepNotServing'],
+  'one full disk': [[{ healthy: 0, diskFull: 1 }, DEGRADED, DEGRADED], 'SkepDiskFull SkepUnhealthy'],
+  'the full disk of a single tracker': [[outage(1024, { diskFull: 1 })], 'SkepDiskFull SkepNotServing'],
+  'a shard that is behind on the configuration': [[DEGRADED, DEGRADED], 'SkepUnhealthy'],
+  'the death of all replicas': [[DEAD, DEAD, DEAD], 'SkepDown'],
+}
+
+const assertFires = async (series: Series, expected: string): Promise<void> =>
+  assert.equal((await firingAlerts(series, READ_AT_MINUTE)).join(' '), expected)
+
+for (const [setup, seriesFor] of Object.entries(SETUPS))
+  for (const [failure, [replicas, expected]] of Object.entries(FAILURES))
+    test(`${setup}, ${failure} fires ${expected || 'nothing'}`, () => assertFires(seriesFor(replicas), expected))
+
+test('reports a tracker of the job skep that was never up', () =>
+  assertFires({ 'up{job="skep",instance="h0"}': changesTo(0, 0) }, 'SkepDown'))
+
+test('reports a cluster that service discovery has dropped', async () => {
+  await assertFires(
+    seriesOf((i) => `job="trackers",instance="h${i}"`, [GONE, GONE]),
+    'SkepMissing',
+  )
+  for (const ready of [0, -1]) {
+    const condition = { 'skep_cluster_condition{type="Ready"}': changesTo(1, ready) }
+    await assertFires({ ...seriesOf(inPod, [GONE, GONE]), ...OPERATOR, ...condition }, 'SkepClusterNotReady')
+  }
+})
+
+test('reports a missing operator if one ran before, or if trackers run in pods', async () => {
+  await assertFires({ 'skep_operator_leader{namespace="ops"}': changesTo(1, 'stale') }, 'SkepNoOperator')
+  await assertFires(seriesOf(inPod, [{}]), 'SkepNoOperator')
+})
+
+test('the runbook of each alert is a section that exists', () => {
+  const { groups } = parse(readFileSync(ALERT_RULES_PATH, 'utf8')) as {
+    groups: { rules: { alert: string; annotations: { runbook: string } }[] }[]
+  }
+  for (const { alert, annotations } of groups.flatMap(({ rules }) => rules)) {
+    const [path, anchor] = annotations.runbook.split('#')
+    assert.equal(anchor, alert.toLowerCase())
+    assert.ok(readFileSync(join(ROOT, path!), 'utf8').includes(`\n### ${alert}\n`), alert)
+  }
+})
