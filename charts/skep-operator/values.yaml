@@ -99,8 +99,8 @@ serviceMonitor:
 prometheusRule:
   # -- Create a PrometheusRule with Skep's alerts.
   enabled: false
-  # -- URL of the runbook page. Each alert links to a section of it.
-  runbooks: docs/kubernetes/runbooks.md
+  # -- URL of docs/kubernetes/runbooks.md. If set, each alert has a `runbook_url` to its section.
+  runbooks: ""
   # -- Labels that Prometheus uses to select the PrometheusRule.
   labels: {}
 

@@ -55,19 +55,29 @@ for (const shardCount of [1, 3])
     const page = await testbed.openPage('about:blank', DESKTOP)
     const ctl = (command: string) =>
       runProgram(
-        skepCommand(['ctl', command, `--control-port=${observer.controlPort}`, `--network-key-file=${last.keyFile}`]),
+        skepCommand([
+          'ctl',
+          command,
+          `--control-port=${observer.controlPort}`,
+          `--network-key-file=${last.keyFile}`,
+        ]),
       )
     const headline = page.locator('.health')
 
     const check = async (outage: string, state: string, text: RegExp, alerts: RegExp): Promise<void> => {
-      const metric = async () => /^skep_health\{state="(\w+)"\} 1/m.exec(await metricsOf(observer))?.[1] ?? 'unknown'
+      const metric = async () =>
+        /^skep_health\{state="(\w+)"\} 1/m.exec(await metricsOf(observer))?.[1] ?? 'unknown'
       const said = { ui: '', status: '', doctor: -1, metric: '', alerts: '' }
       await expect(async () => {
         said.ui = (await headline.innerText()).replaceAll('\n', '; ')
         said.metric = await metric()
         expect([await headline.getAttribute('data-state'), said.metric]).toEqual([state, state])
         expect(said.ui).toMatch(text)
-        const [status, doctor, firing] = await Promise.all([ctl('status'), ctl('doctor'), alertsOf(cluster.replicas)])
+        const [status, doctor, firing] = await Promise.all([
+          ctl('status'),
+          ctl('doctor'),
+          alertsOf(cluster.replicas),
+        ])
         said.status = /^health +(.*)/.exec(status.out)?.[1] ?? `exit code ${status.code}`
         said.doctor = doctor.code ?? -1
         said.alerts = firing
@@ -92,7 +102,9 @@ for (const shardCount of [1, 3])
       const { bavail, bsize } = statfsSync(folder)
       writeFileSync(join(folder, 'ballast'), Buffer.alloc(bavail * bsize))
       // A replica notices a full disk when a write needs a new block.
-      const entries = Array.from({ length: 1000 }, (_, i) => Buffer.from(String(i).padStart(20)).toString('base64'))
+      const entries = Array.from({ length: 1000 }, (_, i) =>
+        Buffer.from(String(i).padStart(20)).toString('base64'),
+      )
       const change = { list: 'ACCESS_LIST_DENY', operation: 'ACCESS_OPERATION_ADD', entries }
       await (await first.waitForLeader()).control('ChangeAccess', change).catch(() => {})
       await check('full disk', 'outage', /the disk is full/, /SkepDiskFull.*SkepNotServing/)

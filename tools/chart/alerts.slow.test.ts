@@ -39,7 +39,8 @@ function seriesOf(labelsOf: (i: number) => string, replicas: readonly Replica[])
 const OPERATOR = { 'skep_operator_leader{namespace="ops"}': changesTo(1, 1) }
 const inPod = (i: number) => `job="t-http",instance="h${i}",namespace="ns",pod="t-${i}",skep_cluster="t"`
 const SETUPS: Record<string, (replicas: readonly Replica[]) => Series> = {
-  'as the VPS guide sets it up': (all) => seriesOf((i) => `job="skep",instance="h${i}",skep_cluster="t"`, all),
+  'as the VPS guide sets it up': (all) =>
+    seriesOf((i) => `job="skep",instance="h${i}",skep_cluster="t"`, all),
   'with another job name, no labels, and an unrelated pod that is down': (all) => ({
     ...seriesOf((i) => `job="trackers",instance="h${i}"`, all),
     'up{job="other",instance="x",namespace="ns",pod="x"}': changesTo(1, 0),
@@ -57,7 +58,10 @@ const FAILURES: Record<string, [readonly Replica[], string]> = {
     [outage(1024, { serving: 0 }), DEGRADED, DEGRADED],
     'SkepReplicaNotServing SkepUnhealthy',
   ],
-  'a lost quorum': [[DEAD, DEAD, outage(1024, { serving: 0 })], 'SkepDown SkepNotServing SkepReplicaNotServing'],
+  'a lost quorum': [
+    [DEAD, DEAD, outage(1024, { serving: 0 })],
+    'SkepDown SkepNotServing SkepReplicaNotServing',
+  ],
   'a lost shard': [[GONE, outage(341), outage(341)], 'SkepNotServing'],
   'one full disk': [[{ healthy: 0, diskFull: 1 }, DEGRADED, DEGRADED], 'SkepDiskFull SkepUnhealthy'],
   'the full disk of a single tracker': [[outage(1024, { diskFull: 1 })], 'SkepDiskFull SkepNotServing'],
@@ -70,7 +74,8 @@ const assertFires = async (series: Series, expected: string): Promise<void> =>
 
 for (const [setup, seriesFor] of Object.entries(SETUPS))
   for (const [failure, [replicas, expected]] of Object.entries(FAILURES))
-    test(`${setup}, ${failure} fires ${expected || 'nothing'}`, () => assertFires(seriesFor(replicas), expected))
+    test(`${setup}, ${failure} fires ${expected || 'nothing'}`, () =>
+      assertFires(seriesFor(replicas), expected))
 
 test('reports a tracker of the job skep that was never up', () =>
   assertFires({ 'up{job="skep",instance="h0"}': changesTo(0, 0) }, 'SkepDown'))

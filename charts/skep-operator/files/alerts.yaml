@@ -1,25 +1,48 @@
-# Prometheus alerting rules. The chart replaces RUNBOOKS with the URL of the runbook page.
+# Prometheus alerting rules, tested by tools/chart/alerts.slow.test.ts. Each `runbook` is a path in Skep's source
+# and release archive. The chart turns it into a `runbook_url` if prometheusRule.runbooks is set.
 groups:
   - name: skep-trackers
     rules:
       - alert: SkepDown
-        expr: up{job="skep"} == 0
+        # A target is a tracker if its job is skep, or if it has exported a tracker's metrics in the last week. A
+        # stopped replica still responds, but without metrics.
+        expr: up{job="skep"} == 0 or (up and on (job, instance) last_over_time(skep_serving[1w]) unless on (job, instance) skep_serving)
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: The tracker at {{ $labels.instance }} does not respond
-          description: Prometheus cannot scrape the replica. Check that it is running, and read its log.
-          runbook_url: RUNBOOKS#skepdown
+          description: Prometheus gets no metrics from the replica. Check that it is running, and read its log.
+          runbook: docs/kubernetes/runbooks.md#skepdown
+      - alert: SkepMissing
+        # Service discovery drops dead targets, and their `up` with them. In Kubernetes, the operator reports this.
+        expr: count by (job, skep_cluster) (last_over_time(skep_serving{namespace=""}[1d])) unless count by (job, skep_cluster) (up)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus has no target for {{ or $labels.skep_cluster $labels.job }} anymore
+          description: Service discovery lists none of the replicas that were running within the last day.
+          runbook: docs/kubernetes/runbooks.md#skepmissing
       - alert: SkepNotServing
-        expr: max by (namespace, skep_cluster) (skep_serving) == 0
+        # The minimum ignores a replica that is cut off from the others, and so sees an outage of its own.
+        expr: min by (namespace, job, skep_cluster) (skep_unavailable_slots) > 0
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: No replica of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} is serving announces
-          description: The cluster has no leader or no lease, so requests wait and then fail. If a majority of the voters is permanently lost, run a recovery.
-          runbook_url: RUNBOOKS#skepnotserving
+          summary: "{{ $value }} of 1024 slots of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.skep_cluster $labels.job }} are unavailable"
+          description: New peers of these slots cannot be stored. skep ctl status names the shard and the cause.
+          runbook: docs/kubernetes/runbooks.md#skepnotserving
+      - alert: SkepUnhealthy
+        expr: min by (namespace, job, skep_cluster) (skep_health{state="healthy"}) == 0 unless min by (namespace, job, skep_cluster) (skep_unavailable_slots) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.skep_cluster $labels.job }} has not been healthy for 5 minutes"
+          description: A replica is down, a disk is full, or a shard lacks the latest configuration. skep ctl status says which.
+          runbook: docs/kubernetes/runbooks.md#skepunhealthy
       - alert: SkepReplicaNotServing
         expr: skep_serving == 0
         for: 5m
@@ -28,7 +51,7 @@ groups:
         annotations:
           summary: Replica {{ or $labels.pod $labels.instance }} has not served announces for 5 minutes
           description: The other replicas handle its traffic. One more failure may lose quorum.
-          runbook_url: RUNBOOKS#skepreplicanotserving
+          runbook: docs/kubernetes/runbooks.md#skepreplicanotserving
       - alert: SkepMigrationStuck
         expr: min by (namespace, skep_cluster) (min_over_time(skep_shard_pending_slots[15m])) > 0 and max by (namespace, skep_cluster) (changes(skep_shard_pending_slots[15m])) == 0 and max by (namespace, skep_cluster) (skep_shard_id) == 0
         for: 5m
@@ -37,7 +60,7 @@ groups:
         annotations:
           summary: "{{ $value }} slots of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} have not moved for 15 minutes"
           description: Their current shards keep serving them. The source or the target may have no leader. skep ctl shards shows the reason.
-          runbook_url: RUNBOOKS#skepmigrationstuck
+          runbook: docs/kubernetes/runbooks.md#skepmigrationstuck
       - alert: SkepDiskFull
         expr: skep_disk_full == 1
         for: 1m
@@ -46,7 +69,7 @@ groups:
         annotations:
           summary: The disk of {{ or $labels.pod $labels.instance }} is full
           description: New peers are rejected with an error, and known peers are still served. Free disk space, or increase spec.storage.size.
-          runbook_url: RUNBOOKS#skepdiskfull
+          runbook: docs/kubernetes/runbooks.md#skepdiskfull
       - alert: SkepCertificateExpiring
         expr: skep_tls_certificate_expiry_seconds - time() < 14 * 86400
         for: 1h
@@ -55,7 +78,7 @@ groups:
         annotations:
           summary: The certificate of {{ or $labels.pod $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: The certificate has not been renewed. After it expires, clients that verify certificates cannot announce.
-          runbook_url: RUNBOOKS#skepcertificateexpiring
+          runbook: docs/kubernetes/runbooks.md#skepcertificateexpiring
       - alert: SkepCertificateUnusable
         expr: skep_tls_certificate_error == 1
         for: 10m
@@ -64,7 +87,7 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} cannot use the new certificate"
           description: The previous certificate stays in use until it expires. The replica's status reports what is wrong with the files.
-          runbook_url: RUNBOOKS#skepcertificateunusable
+          runbook: docs/kubernetes/runbooks.md#skepcertificateunusable
       - alert: SkepTableAlmostFull
         expr: sum by (namespace, skep_cluster, pod) (skep_peers) / sum by (namespace, skep_cluster, pod) (skep_peers_capacity) > 0.9
         for: 10m
@@ -73,7 +96,7 @@ groups:
         annotations:
           summary: The swarm table of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} is {{ $value | humanizePercentage }} full
           description: When the table is full, new peers get a response but are not stored. Its capacity is fixed at bootstrap, so back up and restore into a cluster with a larger spec.memory.
-          runbook_url: RUNBOOKS#skeptablealmostfull
+          runbook: docs/kubernetes/runbooks.md#skeptablealmostfull
       - alert: SkepTorrentsUnseeded
         expr: min by (namespace, skep_cluster) (min_over_time(skep_torrents_unseeded[5m])) > max by (namespace, skep_cluster) (max_over_time(skep_torrents_unseeded[1d] offset 1h))
         labels:
@@ -81,7 +104,7 @@ groups:
         annotations:
           summary: "{{ $value }} torrents of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} have leechers but no seeder"
           description: For 5 minutes, more torrents have had no seeder than at any time in the day before. Their leechers may be unable to finish.
-          runbook_url: RUNBOOKS#skeptorrentsunseeded
+          runbook: docs/kubernetes/runbooks.md#skeptorrentsunseeded
       - alert: SkepDatagramsDropped
         expr: rate(skep_udp_events_total{event="socket_drops"}[5m]) > 0
         for: 10m
@@ -90,7 +113,7 @@ groups:
         annotations:
           summary: The kernel is dropping UDP datagrams for {{ or $labels.pod $labels.instance }}
           description: Raise net.core.rmem_max on the nodes, or add replicas.
-          runbook_url: RUNBOOKS#skepdatagramsdropped
+          runbook: docs/kubernetes/runbooks.md#skepdatagramsdropped
       - alert: SkepConnectionsRefused
         expr: increase(skep_http_events_total{event="connections_refused"}[10m]) > 0
         labels:
@@ -98,7 +121,7 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} has reached its HTTP connection limit"
           description: Add replicas, or raise max-http-connections in spec.options.
-          runbook_url: RUNBOOKS#skepconnectionsrefused
+          runbook: docs/kubernetes/runbooks.md#skepconnectionsrefused
       - alert: SkepPerIPConnectionLimit
         expr: increase(skep_http_events_total{event="connections_over_ip_limit"}[10m]) > 0
         for: 10m
@@ -107,7 +130,7 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} is rejecting HTTP connections over the per-IP limit"
           description: Either one address is flooding the tracker, or a proxy is missing from the trusted proxies, so all of its clients share one limit.
-          runbook_url: RUNBOOKS#skepperipconnectionlimit
+          runbook: docs/kubernetes/runbooks.md#skepperipconnectionlimit
       - alert: SkepHTTPBufferLimit
         expr: increase(skep_http_events_total{event="buffer_limit_exceeded"}[10m]) > 0
         labels:
@@ -115,7 +138,7 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} is closing HTTP connections because clients do not read their responses"
           description: Unsent responses and unread requests have reached the shared buffer limit of 64 MiB. Connections that would exceed it are closed, so memory use stays bounded.
-          runbook_url: RUNBOOKS#skephttpbufferlimit
+          runbook: docs/kubernetes/runbooks.md#skephttpbufferlimit
       - alert: SkepCopiedReplicaRejected
         expr: increase(skep_refused_copies_total[10m]) > 0
         labels:
@@ -123,7 +146,7 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} rejected a replica that runs from a copied data directory"
           description: A volume was rolled back to an older copy, or a replica is running twice. That replica neither votes nor serves clients. One more failure may lose quorum.
-          runbook_url: RUNBOOKS#skepcopiedreplicarejected
+          runbook: docs/kubernetes/runbooks.md#skepcopiedreplicarejected
       - alert: SkepDiskSlow
         expr: rate(skep_log_sync_seconds_total[5m]) / rate(skep_log_syncs_total[5m]) > 0.05
         for: 10m
@@ -132,7 +155,7 @@ groups:
         annotations:
           summary: "Log writes on {{ or $labels.pod $labels.instance }} take {{ $value | humanizeDuration }} on average"
           description: Every new peer waits for a disk write on a majority of the voters. Use a faster StorageClass.
-          runbook_url: RUNBOOKS#skepdiskslow
+          runbook: docs/kubernetes/runbooks.md#skepdiskslow
       - alert: SkepElections
         expr: max by (namespace, skep_cluster) (increase(skep_raft_term[15m])) > 4
         labels:
@@ -140,7 +163,7 @@ groups:
         annotations:
           summary: The leader of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} changes often
           description: "{{ $value | humanize }} elections in 15 minutes. Check for restarts, CPU saturation and network partitions. A longer spec.keepalive (heartbeat interval) tolerates longer delays."
-          runbook_url: RUNBOOKS#skepelections
+          runbook: docs/kubernetes/runbooks.md#skepelections
       - alert: SkepApplyLag
         expr: skep_raft_commit_index - skep_raft_applied_index > 10000
         for: 5m
@@ -149,18 +172,19 @@ groups:
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} is {{ $value | humanize }} log entries behind"
           description: The replica's responses are stale. Give it more CPU, or reduce the announce rate.
-          runbook_url: RUNBOOKS#skepapplylag
+          runbook: docs/kubernetes/runbooks.md#skepapplylag
   - name: skep-operator
     rules:
       - alert: SkepClusterNotReady
-        expr: skep_cluster_condition{type="Ready"} == 0
+        # Unknown is -1.
+        expr: skep_cluster_condition{type="Ready"} < 1
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: TrackerCluster {{ $labels.cluster }} is not Ready
           description: See the message of the Ready condition. The remaining replicas may still be serving clients.
-          runbook_url: RUNBOOKS#skepclusternotready
+          runbook: docs/kubernetes/runbooks.md#skepclusternotready
       - alert: SkepQuorumAtRisk
         expr: skep_cluster_condition{type="QuorumAtRisk"} == 1
         for: 5m
@@ -169,7 +193,7 @@ groups:
         annotations:
           summary: TrackerCluster {{ $labels.cluster }} loses quorum if one more voter fails
           description: Do not drain nodes or delete the cluster's pods until the QuorumAtRisk condition is False.
-          runbook_url: RUNBOOKS#skepquorumatrisk
+          runbook: docs/kubernetes/runbooks.md#skepquorumatrisk
       - alert: SkepDegraded
         expr: skep_cluster_condition{type="Degraded"} == 1
         for: 15m
@@ -178,7 +202,7 @@ groups:
         annotations:
           summary: TrackerCluster {{ $labels.cluster }} has been degraded for 15 minutes
           description: See the message of the Degraded condition. The operator replaces lost replicas automatically.
-          runbook_url: RUNBOOKS#skepdegraded
+          runbook: docs/kubernetes/runbooks.md#skepdegraded
       - alert: SkepStalled
         expr: skep_cluster_condition{type="Stalled"} == 1
         for: 10m
@@ -187,7 +211,7 @@ groups:
         annotations:
           summary: The operator is making no progress on TrackerCluster {{ $labels.cluster }}
           description: A step keeps repeating, or a wait has exceeded its deadline. See the message of the Stalled condition.
-          runbook_url: RUNBOOKS#skepstalled
+          runbook: docs/kubernetes/runbooks.md#skepstalled
       - alert: SkepClientAddressesLost
         expr: skep_cluster_condition{type="ClientIPPreserved"} == 0
         for: 10m
@@ -196,7 +220,7 @@ groups:
         annotations:
           summary: TrackerCluster {{ $labels.cluster }} does not see client IP addresses
           description: Announces arrive from node or gateway addresses, which the tracker then returns as peer addresses. Peers cannot connect to each other.
-          runbook_url: RUNBOOKS#skepclientaddresseslost
+          runbook: docs/kubernetes/runbooks.md#skepclientaddresseslost
       - alert: SkepMulticastNotReady
         expr: skep_cluster_condition{type="MulticastReady"} == 0
         for: 10m
@@ -205,17 +229,17 @@ groups:
         annotations:
           summary: TrackerCluster {{ $labels.cluster }} is not responding to multicast requests
           description: See the message of the MulticastReady condition. Clients that use an announce URL are not affected.
-          runbook_url: RUNBOOKS#skepmulticastnotready
+          runbook: docs/kubernetes/runbooks.md#skepmulticastnotready
       - alert: SkepNoOperator
-        # Only targets in Kubernetes have a namespace. Elsewhere, no operator is expected.
-        expr: absent(skep_operator_leader == 1) and on () count(up{namespace!=""})
+        # An operator is expected only if one ran in the last week, or if a tracker runs in a pod.
+        expr: absent(skep_operator_leader == 1) and on () (count(last_over_time(skep_operator_leader[1w])) or count(skep_serving{pod!=""}))
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: No Skep operator is active
           description: Clusters keep serving, but failed replicas are not replaced, and scaling and upgrades are suspended.
-          runbook_url: RUNBOOKS#skepnooperator
+          runbook: docs/kubernetes/runbooks.md#skepnooperator
       - alert: SkepOperatorNoProgress
         expr: increase(skep_operator_repeated_steps_total[15m]) > 20
         labels:
@@ -223,7 +247,7 @@ groups:
         annotations:
           summary: The operator keeps repeating a step on {{ $labels.cluster }} without effect
           description: Another controller or tool that manages the same objects may be reverting the operator's changes.
-          runbook_url: RUNBOOKS#skepoperatornoprogress
+          runbook: docs/kubernetes/runbooks.md#skepoperatornoprogress
       - alert: SkepCrdsOutdated
         expr: max(skep_operator_crds_outdated) == 1
         for: 2m
@@ -232,7 +256,7 @@ groups:
         annotations:
           summary: The Skep CRDs are older than the operator
           description: The operator reconciles nothing until the CRDs are updated. Running clusters keep serving.
-          runbook_url: RUNBOOKS#skepcrdsoutdated
+          runbook: docs/kubernetes/runbooks.md#skepcrdsoutdated
       - alert: SkepWatchStalled
         expr: max by (kind) (skep_operator_watch_age_seconds) > 600
         for: 5m
@@ -241,4 +265,4 @@ groups:
         annotations:
           summary: The operator's watch of {{ $labels.kind }} objects has been stalled for 10 minutes
           description: The operator does not act on a stale cache. Check the API server and the operator's log.
-          runbook_url: RUNBOOKS#skepwatchstalled
+          runbook: docs/kubernetes/runbooks.md#skepwatchstalled

@@ -106,7 +106,11 @@ metadata:
   labels:
     {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
 spec:
-  {{- $.Files.Get "files/alerts.yaml" | replace "RUNBOOKS" .runbooks | nindent 2 }}
+  {{- $rules := $.Files.Get "files/alerts.yaml" }}
+  {{- with .runbooks }}
+  {{- $rules = replace "runbook: docs/kubernetes/runbooks.md" (print "runbook_url: " .) $rules }}
+  {{- end }}
+  {{- $rules | nindent 2 }}
 {{- end }}
 {{- end }}
 {{- with .Values.dashboard }}
