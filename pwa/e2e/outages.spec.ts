@@ -1,6 +1,6 @@
-// Causes each kind of outage in real trackers, with one shard and with three, and checks that every display reports
-// it: the web UI, `skep ctl status`, the exit code of `skep ctl doctor`, the metrics and the alert rules. It prints
-// what each one said.
+// Causes each kind of outage in real trackers, with one shard and with three, and checks that every display
+// reports it: the web UI, `skep ctl status`, the exit code of `skep ctl doctor`, the metrics and the alert
+// rules. It prints what each one said.
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
@@ -9,10 +9,10 @@ import { expect } from '@playwright/test'
 import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
+import { firingAlerts } from '@skep/testing/harness/prometheus.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
-import { firingAlerts } from '@skep/testing/tools/prometheus.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, PHONE } from './support/testbed.ts'
 

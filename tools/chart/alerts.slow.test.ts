@@ -1,11 +1,11 @@
-// Tests the alert rules with promtool: each kind of outage inside and outside Kubernetes, and silence while all is
-// well. pwa/e2e/outages.spec.ts evaluates the same rules with the metrics of real trackers.
+// Tests the alert rules with promtool: each kind of outage inside and outside Kubernetes, and silence while
+// all is well. pwa/e2e/outages.spec.ts evaluates the same rules with the metrics of real trackers.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { ALERT_RULES_PATH, firingAlerts, type Series } from '@skep/testing/tools/prometheus.ts'
+import { ALERT_RULES_PATH, firingAlerts, type Series } from '@skep/testing/harness/prometheus.ts'
 import { parse } from 'yaml'
 import { ROOT } from './generate.ts'
 
@@ -14,7 +14,7 @@ const READ_AT_MINUTE = 9
 const changesTo = (before: number, after: number | 'stale'): string =>
   `${before}+0x2 ${after === 'stale' ? after : `${after}+0x10`}`
 
-/** What a replica exports after the failure. `up` is 0 for a dead one, and `gone` if it is no longer a target. */
+/** What a replica exports after the failure. `up` is 0 for a dead one, and `gone` without a target. */
 type Replica = { up?: 0 | 1 | 'gone'; serving?: number; healthy?: number; slots?: number; diskFull?: number }
 const DEGRADED = { healthy: 0 }
 const DEAD = { up: 0 } as const

@@ -128,7 +128,7 @@ export class MemberReports {
     this.options = options
   }
 
-  /** Sends a report to all other members if one is due, if `serving` has changed, or if `immediately` is set. */
+  /** Sends a report to all other members if one is due, `serving` has changed or `immediately` is set. */
   send(nowMs: number, immediately = false, serving = this.serving): void {
     if (!immediately && serving === this.serving && nowMs < this.lastReportSentAtMs + REPORT_INTERVAL_MS)
       return

@@ -1,4 +1,4 @@
-// The health of a whole deployment, computed from the shards of a ListShards response. The web UI, `skep ctl`,
+// The health of a whole deployment, computed from a ListShards response. The web UI, `skep ctl`,
 // the metrics and the operator all show this one result (docs/operations/monitoring.md).
 
 import { formatNumber } from '../format.ts'
@@ -94,7 +94,7 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
   }
 }
 
-/** Returns how many voters may fail in addition to `failed`. A negative number means that there is no quorum. */
+/** Returns how many voters may fail in addition to `failed`. It is negative without a quorum. */
 export function spareVotersOf(replicas: readonly ReplicaState[], failed: readonly ReplicaState[]): number {
   const voters = replicas.filter(({ voter }) => voter)
   return voters.filter((voter) => !failed.includes(voter)).length - Math.floor(voters.length / 2) - 1

@@ -1,9 +1,8 @@
 // The calls that control shards: their messages, and how a caller finds a shard's leader.
 
+import type { ReplicaState } from '@skep/wire/tracker/health.ts'
 import type { ConfigProgress } from '../../swarm/slots/commands.ts'
 import type { ConfigReport } from '../../swarm/slots/config.ts'
-import type { ReplicaState } from '@skep/wire/tracker/health.ts'
-import type { ConfigProgress } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import {

@@ -3,9 +3,9 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { runProgram } from '../harness/processes.ts'
-import { THIS_TREE } from '../harness/release.ts'
-import { installCondaProgram } from './conda.ts'
+import { installCondaProgram } from '../tools/conda.ts'
+import { runProgram } from './processes.ts'
+import { THIS_TREE } from './release.ts'
 
 export const ALERT_RULES_PATH = join(THIS_TREE.root, 'charts/skep/files/alerts.yaml')
 
