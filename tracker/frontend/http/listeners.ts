@@ -100,7 +100,9 @@ export class Listeners {
     this.isReopeningListeners = true
     try {
       for (const host of this.hosts) await this.listen(host)
-      this.isRefusingConnections = false
+      // If `stopListening` has closed a socket in the meantime, the next call starts again.
+      if (this.closers.length < this.hosts.length) this.stopListening()
+      else this.isRefusingConnections = false
     } catch {
       this.stopListening()
     }

@@ -1,0 +1,28 @@
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { test } from 'node:test'
+import { Listeners } from './listeners.ts'
+
+test('listens again after it ran out of descriptors while it was reopening', async (t) => {
+  const listeners = new Listeners(['127.0.0.1'], 0, {
+    onDescriptorsReady: () => {},
+    onDescriptor: () => {},
+    onConnection: (socket) => socket.destroy(),
+    refuseConnections: () => {},
+    reportListenerFailure: () => {},
+  })
+  await listeners.open()
+  t.after(() => {
+    listeners.stopListening()
+    listeners.poller?.close()
+  })
+  listeners.stopListening()
+  // One `dispatch` can close a connection, which reopens the listener, and then fail to accept another.
+  const reopening = listeners.resumeListening()
+  listeners.stopListening()
+  await reopening
+  await listeners.resumeListening()
+  const socket = connect(listeners.port, '127.0.0.1')
+  await once(socket, 'connect')
+  socket.destroy()
+})
