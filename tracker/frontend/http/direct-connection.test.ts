@@ -100,3 +100,19 @@ test('a connection without a socket counts against the limit of its address', as
   for (const socket of sockets) socket.destroy()
   await assertNothingLeaks()
 })
+
+test('closes a rejected connection even if its client keeps sending', async (t) => {
+  const { port, open, assertNothingLeaks } = await setUp(t)
+  const sockets = Array.from({ length: 25 }, () => open(request(0)))
+  await Promise.all(sockets.map((socket) => once(socket, 'data')))
+  const rejected = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => {})
+  const sender = setInterval(() => rejected.write('x'), 20)
+  t.after(() => {
+    clearInterval(sender)
+    rejected.destroy()
+  })
+  assert.match(String((await once(rejected, 'data'))[0]), /^HTTP\/1\.1 503/)
+  await once(rejected, 'error', { signal: AbortSignal.timeout(10_000) })
+  for (const socket of sockets) socket.destroy()
+  await assertNothingLeaks()
+})

@@ -401,7 +401,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   /** Sends the failure response that the HttpTracker has just built, and closes the connection. */
   private sendFailureAndClose(socket: Socket): void {
     socket.on('error', () => {})
-    socket.setTimeout(REJECTED_CLIENT_TIMEOUT_MS, () => socket.destroy())
+    // A client could postpone the socket's own timeout forever by sending more.
+    setTimeout(() => socket.destroy(), REJECTED_CLIENT_TIMEOUT_MS).unref()
     socket.resume()
     socket.end(httpResponse(this.tracker.lastResponseStatus, this.tracker.lastResponseBody, true), 'latin1')
   }
