@@ -8,7 +8,7 @@ import * as libc from '../../threads/libc.ts'
 import { AF_INET } from '../udp/socket/slots.ts'
 import { type ClientAddress, clientAddressFromBytes } from './request/address.ts'
 
-const { accept4, close, epollControl, epollWait, errno, recv, send } = libc
+const { accept4, close, epollControl, epollWait, errno, recv, send, shutdown } = libc
 const { EAGAIN, EMFILE, ENFILE, ENOBUFS, ENOMEM } = constants.errno
 const OUT_OF_RESOURCES = [EMFILE, ENFILE, ENOBUFS, ENOMEM]
 const O_CLOEXEC = 0o2000000
@@ -18,6 +18,7 @@ const TCP_NODELAY = 1
 const TCP_DEFER_ACCEPT = 9
 const MSG_NOSIGNAL = 0x4000
 const MSG_MORE = 0x8000
+const SHUT_WR = 1
 const EPOLL_CTL_ADD = 1
 const EPOLL_CTL_DEL = 2
 const EPOLLIN = 1
@@ -143,7 +144,7 @@ export class Descriptor {
 
   /**
    * Sends `text`, which has one character per byte, and returns the part that must be sent later. If `isLast`
-   * is true, the kernel waits for `close`, and then sends the data and the FIN in one segment.
+   * is true, the end of the data and the FIN are sent in one segment.
    */
   send(text: string, isLast: boolean): string {
     const sent = send(
@@ -152,6 +153,8 @@ export class Descriptor {
       buffer.write(text, 'latin1'),
       MSG_NOSIGNAL | (isLast ? MSG_MORE : 0),
     )
+    // If more input has arrived, `close` resets the connection and discards what MSG_MORE has held back.
+    if (isLast && sent === text.length) shutdown(this.fd, SHUT_WR)
     return sent >= 0 ? text.slice(sent) : errno() === EAGAIN ? text : ''
   }
 

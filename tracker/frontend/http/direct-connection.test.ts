@@ -8,6 +8,7 @@ import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { APPLIED } from '../../threads/outcome.ts'
 import * as http from './client.case.ts'
+import type { ConnectionOwner } from './connection-owner.ts'
 
 const { announce, peerPorts, sendRaw, statusCodesIn, waitUntil } = http
 const CLOSE = 'Connection: close\r\n'
@@ -114,5 +115,18 @@ test('closes a rejected connection even if its client keeps sending', async (t) 
   assert.match(String((await once(rejected, 'data'))[0]), /^HTTP\/1\.1 503/)
   await once(rejected, 'error', { signal: AbortSignal.timeout(10_000) })
   for (const socket of sockets) socket.destroy()
+  await assertNothingLeaks()
+})
+
+test('sends the last response even if more input arrives just before the close', async (t) => {
+  const { frontEnd, open, assertNothingLeaks } = await setUp(t)
+  const { router } = frontEnd as unknown as ConnectionOwner
+  const route = router.routeFastPath.bind(router)
+  const socket = open(request(0, CLOSE)).setNoDelay()
+  router.routeFastPath = (...args) => {
+    socket.write('\r\n')
+    return route(...args)
+  }
+  assert.match(String((await once(socket, 'data'))[0]), /^HTTP\/1\.1 200/)
   await assertNothingLeaks()
 })
