@@ -1,9 +1,9 @@
-// Evaluates the chart's alert rules with Prometheus's `promtool`, which it installs from conda-forge.
+// Evaluates the chart's alert rules with Prometheus's `promtool`, which it unpacks from Debian's package.
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { installCondaProgram } from '../tools/conda.ts'
+import { unpackDebianPackages } from '../tools/packages.ts'
 import { runProgram } from './processes.ts'
 import { THIS_TREE } from './release.ts'
 
@@ -14,7 +14,7 @@ export type Series = Readonly<Record<string, string>>
 
 /** Returns the sorted names of the alerts that fire at `minute`. Rejects if the rules are invalid. */
 export async function firingAlerts(series: Series, minute: number): Promise<string[]> {
-  const promtool = await installCondaProgram('prometheus=2.34.0', 'promtool')
+  const promtool = join(await unpackDebianPackages('prometheus', ['prometheus']), 'usr/bin/promtool')
   const folder = mkdtempSync(join(tmpdir(), 'skep-promtool-'))
   try {
     writeFileSync(join(folder, 'alerts.yaml'), readFileSync(ALERT_RULES_PATH))

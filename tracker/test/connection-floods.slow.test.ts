@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { readdirSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
-import { Duplex, PassThrough } from 'node:stream'
+import { duplexPair } from 'node:stream'
 import { test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
@@ -65,9 +65,9 @@ test('more connections than file descriptors stop neither the replica nor later 
 
 /** Returns the first message of a TLS client. Sending it again costs nothing, and the server a handshake. */
 async function clientHello(): Promise<Buffer> {
-  const sent = new PassThrough()
-  const client = connectTls({ socket: Duplex.from({ readable: new PassThrough(), writable: sent }) })
-  const [hello] = await once(sent, 'data')
+  const [socket, server] = duplexPair()
+  const client = connectTls({ socket })
+  const [hello] = await once(server, 'data')
   client.on('error', () => {}).destroy()
   return hello
 }
