@@ -173,8 +173,8 @@ async function loadBackupTable(file: string, header: BackupHeader) {
   const next = rehashTable(table, randomHashKey())
   if (describeMissingShards(header) !== null || shardOfBackup(header) !== 0)
     return { next, coverage: BackupCoverage.PARTIAL }
-  // A scheduled backup of 0.5.0 has a single shard. In contrast, a merged file has a hash key, and a file that
-  // `skep ctl` 0.5.0 saved has the cluster version 1.
+  // A scheduled backup of 0.5.0 has a single shard. In contrast, a merged file has a hash key, and a file
+  // that `skep ctl` 0.5.0 saved has the cluster version 1.
   const isUnknown =
     header.isRelease05 &&
     table.controlWords[CTRL_HASH_KEY_OFFSET] === 0 &&

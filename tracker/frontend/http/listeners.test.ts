@@ -1,3 +1,5 @@
+// Tests reopening the listening sockets of the HTTP port.
+
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
