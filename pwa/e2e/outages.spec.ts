@@ -99,8 +99,8 @@ for (const shardCount of [1, 3])
     await expect(page.locator('.replica-cards li')).toHaveCount(3 * shardCount)
 
     if (isMounted) {
-      const { bavail, bsize } = statfsSync(folder)
-      writeFileSync(join(folder, 'ballast'), Buffer.alloc(bavail * bsize))
+      const { blocks, bsize } = statfsSync(folder)
+      expect(() => writeFileSync(join(folder, 'ballast'), Buffer.alloc(blocks * bsize))).toThrow(/ENOSPC/)
       // A replica notices a full disk when a write needs a new block.
       const entries = Array.from({ length: 1000 }, (_, i) =>
         Buffer.from(String(i).padStart(20)).toString('base64'),
