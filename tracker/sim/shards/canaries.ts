@@ -66,9 +66,14 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
   'abort-releases': rewriteCommands((command) =>
     command.action === 'abort' ? { ...command, action: 'release' } : command,
   ),
-  'repeated-chunk-is-imported': rewriteCommands((command, routes) =>
-    command.action === 'import' ? { ...command, index: routes.state().incoming?.chunks ?? 0 } : command,
-  ),
+  'repeated-chunk-is-imported': rewriteCommands((command, routes) => {
+    // This has the effect of an applier that does not compare the index with the number of imported chunks.
+    const state = routes.state()
+    const { incoming } = state
+    if (command.action === 'import' && incoming?.chunks === command.index + 1)
+      routes.update(() => ({ ...state, incoming: { ...incoming, chunks: command.index } }))
+    return command
+  }),
   'repeated-hand-over-is-added': rewriteCommands((command, routes) =>
     command.action === 'hand over' && command.from === 0
       ? { ...command, from: Math.min(0, routes.state().handOvers[command.serial] ?? 0) }

@@ -110,6 +110,13 @@ function checkPeers(learners: readonly SimReplica[], { clients }: Workload): voi
 }
 
 async function checkAccounting(learners: readonly SimReplica[], workload: Workload): Promise<void> {
+  for (const { applier } of learners) {
+    const { table } = applier.tableWriter.accounting.ledger
+    const sessions = Array.from({ length: table.highWaterMark }, (_, number) => table.offsetOf(number))
+      .filter((at) => table.words[at + 1] !== 0)
+      .map((at) => table.words.subarray(at + 1, at + table.layout.recordWords).join())
+    assert.equal(new Set(sessions).size, sessions.length, 'a session is stored twice')
+  }
   const reader = learners.at(-1)!
   while ((await workload.readFeed(reader)) > 0);
   const totals = await workload.accountingOf(reader).withTotals(listCredentials(reader.store, 'passkey'))

@@ -317,8 +317,11 @@ export class SimDeployment {
         (error) => respond(() => reject(error)),
       )
     transmit(deliver)
-    if (call.method === 'commit' && this.isNetworkFaulty && random.chance(0.05))
-      clock.after(random.between(1, 2000), () => to.controller?.handleCall(call, payload).catch(() => {}))
+    // Only an early duplicate arrives while its migration is still importing.
+    if (call.method === 'commit' && this.isNetworkFaulty && random.chance(0.2))
+      clock.after(random.between(1, random.pick([10, 2000])), () =>
+        to.controller?.handleCall(call, payload).catch(() => {}),
+      )
     return promise
   }
 
