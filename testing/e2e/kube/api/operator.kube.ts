@@ -128,7 +128,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       const wrong = seen.driftedObjects.map((d) => `${d.kind} ${d.name} absent=${d.isMissing}`)
       assert.deepEqual(wrong, [])
       assert.equal(seen.networkKey?.keyIds.length, 1)
-      assert.deepEqual(seen.bootstrapConfig, { bootstrapMode: 'create', clusterID: null })
+      assert.deepEqual(seen.bootstrapConfig, { bootstrapMode: 'create', clusterID: null, replicas: 1 })
       assert.equal(resource.metadata.name, name)
     })
 
