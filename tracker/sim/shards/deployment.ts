@@ -318,10 +318,9 @@ export class SimDeployment {
       )
     transmit(deliver)
     // Only an early duplicate arrives while its migration is still importing.
-    if (call.method === 'commit' && this.isNetworkFaulty && random.chance(0.2))
-      clock.after(random.between(1, random.pick([10, 2000])), () =>
-        to.controller?.handleCall(call, payload).catch(() => {}),
-      )
+    if (call.method === 'commit' && this.isNetworkFaulty && random.chance(0.05))
+      for (const delayMs of [2, random.between(1, 2000)])
+        clock.after(delayMs, () => to.controller?.handleCall(call, payload).catch(() => {}))
     return promise
   }
 
