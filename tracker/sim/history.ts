@@ -210,8 +210,8 @@ export class ReferenceModel {
   }
 
   private applyRestoreChunk({ restoreId, number, words }: RestoreChunk): void {
-    if (number === 0 && words !== null)
-      this.restoreInProgress = { restoreId, chunks: [], clusterTimeMs: this.clusterTimeMs }
+    // The restore of an empty backup starts with its final entry.
+    if (number === 0) this.restoreInProgress = { restoreId, chunks: [], clusterTimeMs: this.clusterTimeMs }
     const { restoreInProgress } = this
     if (restoreInProgress?.restoreId !== restoreId || restoreInProgress.chunks.length !== number) return
     restoreInProgress.clusterTimeMs = this.clusterTimeMs
