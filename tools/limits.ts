@@ -1,5 +1,5 @@
 // Fills in the numbers of docs/reference/limits.md. `npm run generate -- docs` runs this file. To add a
-// limit, add a row to the page that links to its constant.
+// limit, add a row to limits.md that links to its constant.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { runInNewContext } from 'node:vm'
@@ -18,7 +18,7 @@ const CAPACITIES: Readonly<Record<string, (limits: layout.TableLimits) => number
   'Hybrid torrents': (limits) => layout.hybridPairTableLayout(limits).capacity,
 }
 
-/** Returns the page with the current values. Throws if a row names a constant that its file lacks. */
+/** Returns limits.md with the current values. Throws if a row names a constant that its file lacks. */
 export function withCurrentLimits(page: string): string {
   for (const [name, capacityOf] of Object.entries(CAPACITIES)) {
     const cells = MEMORY_COLUMNS_MIB.map((mib) =>

@@ -981,7 +981,7 @@ export declare type GetAccessResponse = Message<"skep.cluster.v1.GetAccessRespon
   revision: number;
 
   /**
-   * The page's sorted entries, 20 bytes each. An entry is an info-hash or a network. A network is a 32-bit prefix
+   * Sorted list entries, 20 bytes each. An entry is an info-hash or a network. A network is a 32-bit prefix
    * length followed by an IPv6 address. IPv4 networks are mapped into ::ffff:0:0/96, so their prefix lengths
    * are 97 to 128.
    *
