@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { announcePath, ctl, httpGet, startServingTracker } from './process.case.ts'
 
@@ -35,8 +36,11 @@ after(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-const ctlAt = ({ controlPort }: Replica, ...args: string[]) =>
-  ctl(...args, `--control-port=${controlPort}`, `--network-key-file=${cluster.shards.get(0)!.keyFile}`)
+const flagsFor = ({ controlPort }: Replica): string[] => [
+  `--control-port=${controlPort}`,
+  `--network-key-file=${cluster.shards.get(0)!.keyFile}`,
+]
+const ctlAt = (replica: Replica, ...args: string[]) => ctl(...args, ...flagsFor(replica))
 
 async function succeed(...args: string[]): Promise<string> {
   const { code, out, err } = await ctlAt(replicaOf(0), ...args)
@@ -158,10 +162,10 @@ test('a long list reaches every shard and a backup, and later changes send only 
   assert.ok(isExpected(await ctlAt(replicaOf(1), 'access', 'allow', 'list')), 'shard 1 has another list')
 
   const backup = join(folder, 'backup.skep')
-  await succeed('snapshot', 'save', backup)
   const dataDir = join(folder, 'restored')
-  const restore = await ctl('snapshot', 'restore', backup, `--data-dir=${dataDir}`)
-  assert.equal(restore.code, 0, restore.text)
+  // These commands reserve several tables. Linux refuses to fork a process with more of those than memory.
+  await runSkep(['ctl', 'snapshot', 'save', backup, ...flagsFor(replicaOf(0))])
+  await runSkep(['ctl', 'snapshot', 'restore', backup, `--data-dir=${dataDir}`])
   const restored = await startServingTracker(t, dataDir, '--memory=16GiB')
   assert.ok(
     isExpected(await restored.ctl('access', 'allow', 'list')),
@@ -206,7 +210,10 @@ test('after the recovery of a stale replica of shard 0, all shards take its conf
   )
   signal(2, 'SIGCONT')
   await cluster.control('ChangeSettings', { numwantMax: 200 })
-  for (const shard of [1, 2]) {
+  // The new users get the record numbers of the lost ones.
+  for (let i = 0; i < 4; i++)
+    assert.equal(await verdictOf(1, infoHash, await addPasskey(`later${i}`)), 'served')
+  for (const shard of [0, 1, 2]) {
     assert.equal(await verdictOf(shard, denied), 'served')
     for (const passkey of [kept, ...lostPasskeys])
       assert.equal(await verdictOf(shard, infoHash, passkey), 'rejected')

@@ -48,8 +48,11 @@ function issuePasskey(replica: LocalReplica, i: number): string {
     }),
   )
   const { generation: keyGeneration, signingKey } = readSigningKeys(store)
-  const { number } = findCredentialByName(store, 'passkey', name)!
-  return encodePasskey({ signingKey: signingKey!, keyGeneration, number, expirySeconds: 0, infoHash: null })
+  return encodePasskey({
+    ...findCredentialByName(store, 'passkey', name)!,
+    signingKey: signingKey!,
+    keyGeneration,
+  })
 }
 
 const announceDatagram = (passkey: string, connectionId = 0n): Uint8Array =>

@@ -99,7 +99,7 @@ export class CredentialManager {
       return signingKey && encodePasskey({ ...credential, signingKey, keyGeneration })
     return (
       clientKeySecret &&
-      clientKeyLine({ ...credential, secret: deriveClientKeySecret(clientKeySecret, credential.number) })
+      clientKeyLine({ ...credential, secret: deriveClientKeySecret(clientKeySecret, credential) })
     )
   }
 

@@ -158,7 +158,8 @@ export class Authenticator {
     const cache = this.macCache
     const c = this.store.controlWords
     // After shard 0 has lost changes, it issues the same generations and numbers again.
-    const tag = c[CTRL_SIGNING_KEY_GENERATION_OFFSET]! ^ c[CTRL_CONFIG_EPOCH_OFFSET]!
+    const tag =
+      c[CTRL_SIGNING_KEY_GENERATION_OFFSET]! ^ c[CTRL_CONFIG_EPOCH_OFFSET]! ^ this.credentialLookup.salt
     if (cache[k] !== tag || cache[k + 1] !== (passkeyNumber | 0)) {
       this.computeAndCacheMacs(k, passkeyNumber)
       cache[k] = tag
@@ -170,7 +171,7 @@ export class Authenticator {
   private computeAndCacheMacs(k: number, passkeyNumber: number): void {
     const { macCache, credentialLookup } = this
     const { generation, signingKey, previousSigningKey } = readSigningKeys(this.store)
-    const { expirySeconds } = credentialLookup
+    const { salt, expirySeconds } = credentialLookup
     const infoHash = credentialLookup.isValidForAllTorrents
       ? null
       : new Uint8Array(credentialLookup.infoHash.slice().buffer)
@@ -182,6 +183,7 @@ export class Authenticator {
           signingKey: key,
           keyGeneration: generation - i,
           number: passkeyNumber,
+          salt,
           expirySeconds,
           infoHash,
         })

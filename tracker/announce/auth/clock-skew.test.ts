@@ -38,9 +38,9 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
         expirySeconds,
       }),
     )
-    const { number } = findCredentialByName(store, 'passkey', name)!
+    const passkey = findCredentialByName(store, 'passkey', name)!
     const { generation: keyGeneration, signingKey } = readSigningKeys(store)
-    return encodePasskey({ signingKey: signingKey!, keyGeneration, number, expirySeconds, infoHash: null })
+    return encodePasskey({ ...passkey, signingKey: signingKey!, keyGeneration })
   }
   const passkeys = {
     good: add('good'),
@@ -59,12 +59,8 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
       initialSigningKeyBytes,
     }),
   )
-  const { number } = findCredentialByName(store, 'key', 'agent')!
-  const key = {
-    name: 'agent',
-    number,
-    secret: deriveClientKeySecret(readSigningKeys(store).clientKeySecret!, number),
-  }
+  const agent = findCredentialByName(store, 'key', 'agent')!
+  const key = { ...agent, secret: deriveClientKeySecret(readSigningKeys(store).clientKeySecret!, agent) }
 
   const resultsAt = (clock: number) => {
     const authenticator = new Authenticator(store, () => clock * 1000)

@@ -6,7 +6,7 @@
 //   bytes 0-3   record number, big-endian (never 0)
 //   bytes 4-19  first 16 bytes of HMAC-SHA-256 under the cluster's passkey signing key, over
 //               "skep ticket", the key generation, the record number and the expiry (4 bytes each,
-//               big-endian), and the info_hash or 20 zero bytes
+//               big-endian), the info_hash or 20 zero bytes, and the salt (4 bytes, big-endian) if not 0
 //
 // The encoding is unpadded base64url (RFC 4648, section 5), with the last two bits zero.
 
@@ -22,6 +22,8 @@ export type PasskeyFields = {
   readonly keyGeneration: number
   /** Number that identifies the passkey's record in the replicated table. */
   readonly number: number
+  /** The record's random word (credentials.ts). */
+  readonly salt: number
   /** Unix time of expiry, or 0 if the passkey never expires. */
   readonly expirySeconds: number
   /** The torrent that the passkey is limited to. Null if it is valid for all torrents. */
@@ -32,6 +34,7 @@ export function passkeyMac({
   signingKey,
   keyGeneration,
   number,
+  salt,
   expirySeconds,
   infoHash,
 }: PasskeyFields): Buffer {
@@ -45,6 +48,7 @@ export function passkeyMac({
       // Issued passkeys depend on this label, so it cannot change.
       .update('skep ticket')
       .update(fields)
+      .update(saltBytes(salt))
       .digest()
       .subarray(0, MAC_LENGTH_BYTES)
   )
@@ -58,9 +62,19 @@ export function encodePasskey(fields: PasskeyFields): string {
   return bytes.toString('base64url')
 }
 
-/** Derives the 32-byte signing secret of client key `number` from the cluster's secret. */
-export function deriveClientKeySecret(secret: Uint8Array, number: number): Buffer {
-  const bytes = Buffer.alloc(4)
-  bytes.writeUInt32BE(number >>> 0)
-  return createHmac('sha256', secret).update('skep key').update(bytes).digest()
+/** Derives the 32-byte signing secret of a client key from the cluster's secret. */
+export function deriveClientKeySecret(
+  secret: Uint8Array,
+  { number, salt }: Pick<PasskeyFields, 'number' | 'salt'>,
+): Buffer {
+  return createHmac('sha256', secret)
+    .update('skep key')
+    .update(uint32(number))
+    .update(saltBytes(salt))
+    .digest()
 }
+
+/** Secrets that release 0.5.0 issued have no salt. */
+const saltBytes = (salt: number): Uint8Array => (salt === 0 ? new Uint8Array() : uint32(salt))
+
+const uint32 = (n: number): Uint8Array => Uint8Array.of(n >>> 24, n >>> 16, n >>> 8, n)

@@ -17,6 +17,7 @@ const PASSKEY_FIELDS = {
   signingKey: new Uint8Array(32).fill(1),
   keyGeneration: 3,
   number: 0xfffe_0007,
+  salt: 0,
   expirySeconds: 0xffff_ffff,
   infoHash: new Uint8Array(20).fill(9),
 }
@@ -25,7 +26,7 @@ const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest(
 const CLIENT_KEY: ClientKey = {
   name: 'a',
   number: 65_541,
-  secret: deriveClientKeySecret(PASSKEY_FIELDS.signingKey, 65_541),
+  secret: deriveClientKeySecret(PASSKEY_FIELDS.signingKey, { number: 65_541, salt: 0 }),
 }
 
 function credentialFromUrlData(url: string, announce = new Uint8Array(98)): PresentedCredential {
@@ -35,12 +36,24 @@ function credentialFromUrlData(url: string, announce = new Uint8Array(98)): Pres
   return credential
 }
 
-test('a passkey has a stable encoding that depends on key generation, record number, expiry and info_hash', () => {
+test('a passkey has a stable encoding that depends on key generation, record number, salt, expiry and info_hash', () => {
   assert.equal(PASSKEY_TEXT, '__4AB12HehRdzKVdNRDM5YZwr7Q')
   const all = new Set([PASSKEY_TEXT])
-  for (const other of [{ keyGeneration: 4 }, { number: 7 }, { expirySeconds: 0 }, { infoHash: null }])
+  for (const other of [
+    { keyGeneration: 4 },
+    { number: 7 },
+    { salt: -1 },
+    { expirySeconds: 0 },
+    { infoHash: null },
+  ])
     all.add(encodePasskey({ ...PASSKEY_FIELDS, ...other }))
-  assert.equal(all.size, 5)
+  assert.equal(all.size, 6)
+})
+
+test('the secret of a client key depends on the salt, and without one is that of release 0.5.0', () => {
+  const { signingKey } = PASSKEY_FIELDS
+  assert.deepEqual(CLIENT_KEY.secret, hmac(signingKey, Buffer.from('skep key\x00\x01\x00\x05')))
+  assert.notDeepEqual(CLIENT_KEY.secret, deriveClientKeySecret(signingKey, { number: 65_541, salt: 1 }))
 })
 
 test('parses a passkey from the path or query in UDP URL data', () => {

@@ -49,12 +49,8 @@ function addClientKey(replica: LocalReplica, name: string): ClientKey {
   replica.applyEntry(
     addCredentialEntry({ kind: 'key', name, createdAtSeconds: 1, proposalId: 1, initialSigningKeyBytes }),
   )
-  const { number: clientKeyNumber } = findCredentialByName(replica.store, 'key', name)!
-  return {
-    name,
-    number: clientKeyNumber,
-    secret: deriveClientKeySecret(readSigningKeys(replica.store).clientKeySecret!, clientKeyNumber),
-  }
+  const key = findCredentialByName(replica.store, 'key', name)!
+  return { ...key, secret: deriveClientKeySecret(readSigningKeys(replica.store).clientKeySecret!, key) }
 }
 
 test('HTTP and RPC: serves a signed request once and rejects replays, tampering and revoked keys', async (t) => {

@@ -69,6 +69,7 @@ export class SignatureVerifier {
     return nonce === '' ? AUTH_ACCEPTED : this.checkNonce(credentialNumber, nonce, nowSeconds)
   }
 
+  /** Returns the secret of the client key that was just looked up. */
   private clientKeySecretOf(clientKeyNumber: number): Buffer | null {
     const revision = credentialsRevision(this.store)
     if (revision !== this.cachedRevision || this.secrets.size >= MAX_CACHED_SECRETS) this.secrets = new Map()
@@ -77,7 +78,7 @@ export class SignatureVerifier {
     if (cached !== undefined) return cached
     const { clientKeySecret: secret } = readSigningKeys(this.store)
     if (secret === null) return null
-    const derived = deriveClientKeySecret(secret, clientKeyNumber)
+    const derived = deriveClientKeySecret(secret, this.credentialLookup)
     this.secrets.set(clientKeyNumber, derived)
     return derived
   }

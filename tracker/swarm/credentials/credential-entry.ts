@@ -65,7 +65,7 @@ export type NewCredential = {
   readonly createdAtSeconds: number
   /**
    * A random 32-bit number that is stored with the credential. The proposing replica reads it back to tell
-   * its own proposal from a concurrent one with the same name.
+   * its own proposal from a concurrent one with the same name. It is also the salt of the secret.
    */
   readonly proposalId: number
   /** 64 random bytes, which become the cluster's signing keys if it has none yet. */

@@ -17,11 +17,13 @@
 //   12     cluster time of the last accounted announce in seconds + 1, 0 for never
 //   13     mark that identifies the proposal that created it; for an imported passkey, the serial of its import
 //   14-18  info_hash, all zero for any torrent; for a token or an imported passkey, 14-21 hold its hash
+//   21     salt of a passkey or client key that Skep issued, 0 if release 0.5.0 did
 //   22-29  name in UTF-8, zero-padded
 //   30     hour of cluster time << 21 | transfer feed lines in that hour; in a free slot, the free list link
 //   31     in a sharded deployment, the configuration version of the last change (tracker/swarm/slots/config.ts)
 //
-// A reused slot gets a new generation, so an old passkey matches no record.
+// A reused slot gets a new generation, so an old passkey matches no record. After a recovery or a restore,
+// the numbers of lost credentials are issued again. The salt keeps their secrets invalid.
 
 import {
   CREDENTIAL_WORDS,
@@ -70,6 +72,7 @@ export const CREDENTIAL_LAST_SEEN_OFFSET = 12
 export const CREDENTIAL_PROPOSAL_ID_OFFSET = 13
 export const CREDENTIAL_IMPORT_SERIAL_OFFSET = 13
 export const CREDENTIAL_HASH_OFFSET = 14
+export const CREDENTIAL_SALT_OFFSET = 21
 export const CREDENTIAL_NAME_OFFSET = 22
 export const CREDENTIAL_FEED_LINES_OFFSET = 30
 export const CREDENTIAL_NEXT_FREE_OFFSET = 30
@@ -119,6 +122,8 @@ export type Credential = {
   /** Seconds of cluster time since the last accounted announce. Null if there has been none. */
   readonly seenSecondsAgo: number | null
   readonly proposalId: number
+  /** Random word that the secret of an issued passkey or client key depends on. */
+  readonly salt: number
 }
 
 /** The secrets from which passkeys and client keys are derived. A key is null until it has been generated. */
@@ -200,6 +205,10 @@ export class CredentialLookup {
 
   constructor(store: Store) {
     this.store = store
+  }
+
+  get salt(): number {
+    return this.recordWords[CREDENTIAL_SALT_OFFSET]!
   }
 
   /** Loads the credential with this number. Returns false if it does not exist or was revoked. */
@@ -394,6 +403,7 @@ function decodeCredential(store: Store, words: Int32Array<ArrayBuffer>): Credent
     uploadedBytes: amounts[CREDENTIAL_UPLOADED_OFFSET / 2]!,
     seenSecondsAgo: seen === 0 ? null : Math.max(0, Math.floor(store.timeMs / 1000) - (seen - 1)),
     proposalId: words[CREDENTIAL_PROPOSAL_ID_OFFSET]! >>> 0,
+    salt: words[CREDENTIAL_SALT_OFFSET]!,
   }
 }
 

@@ -24,6 +24,7 @@ import {
   CREDENTIAL_MAX_PEERS_OFFSET,
   CREDENTIAL_NAME_OFFSET,
   CREDENTIAL_PROPOSAL_ID_OFFSET,
+  CREDENTIAL_SALT_OFFSET,
   CredentialLookup,
   encodeName,
   hasStoredHash,
@@ -81,6 +82,7 @@ export class CredentialIssuer {
     words[CREDENTIAL_CREATED_AT_OFFSET] = request.createdAtSeconds
     words[CREDENTIAL_MAX_PEERS_OFFSET] = request.maxPeers
     words[CREDENTIAL_PROPOSAL_ID_OFFSET] = request.proposalId
+    words[CREDENTIAL_SALT_OFFSET] = request.proposalId
     words.set(
       request.kind === 'token' ? wordsOfHex(request.tokenHash, 8) : wordsOfHex(request.infoHash, 5),
       CREDENTIAL_HASH_OFFSET,

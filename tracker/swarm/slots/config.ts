@@ -170,7 +170,8 @@ function copyCredential(store: Store, record: Int32Array): void {
   const { credentialRecords: C, controlWords: c } = store
   const k = record[0]!
   const [wasUsed, isUsed] = [C[k + CREDENTIAL_KIND_OFFSET] !== 0, record[CREDENTIAL_KIND_OFFSET] !== 0]
-  const isSame = wasUsed && isUsed && C[k + CREDENTIAL_NUMBER_OFFSET] === record[CREDENTIAL_NUMBER_OFFSET]
+  const identity = [CREDENTIAL_NUMBER_OFFSET, credentials.CREDENTIAL_CREATED_AT_OFFSET]
+  const isSame = wasUsed && isUsed && identity.every((i) => C[k + i] === record[i])
   for (let i = credentials.CREDENTIAL_PEER_COUNT_OFFSET; i <= credentials.CREDENTIAL_LAST_SEEN_OFFSET; i++)
     record[i] = isSame ? C[k + i]! : 0
   const feedLines = credentials.CREDENTIAL_FEED_LINES_OFFSET

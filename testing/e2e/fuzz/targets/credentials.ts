@@ -79,8 +79,8 @@ function createClusterState(): {
     }),
   )
   const { generation: keyGeneration, signingKey, clientKeySecret } = readSigningKeys(store)
-  const passkeys = listCredentials(store, 'passkey').map(({ number }) =>
-    encodePasskey({ signingKey: signingKey!, keyGeneration, number, expirySeconds: 0, infoHash: null }),
+  const passkeys = listCredentials(store, 'passkey').map((passkey) =>
+    encodePasskey({ ...passkey, signingKey: signingKey!, keyGeneration }),
   )
   const hashes = hash('blake2s256', IMPORTED_PASSKEY, 'base64')
   log.apply(
@@ -88,11 +88,11 @@ function createClusterState(): {
   )
   log.apply(passkeyImportEntry({ action: 'commit', id: 1 }))
   passkeys.push(IMPORTED_PASSKEY)
-  const { number } = listCredentials(store, 'key')[0]!
+  const key = listCredentials(store, 'key')[0]!
   return {
     store,
     passkeys,
-    key: { name: 'k', number, secret: deriveClientKeySecret(clientKeySecret!, number) },
+    key: { ...key, secret: deriveClientKeySecret(clientKeySecret!, key) },
   }
 }
 
