@@ -39,7 +39,7 @@ export class InvariantChecker {
    */
   wasClusterDeleted = false
   /** By per-replica Service, the time since which its target has been unready. */
-  private readonly unreadySinceMsByServiceName = new Map<string, number>()
+  private readonly unreadySinceMsByServiceUid = new Map<string, number>()
   operatorWriteCount = 0
   readonly operatorActionCountsByKind = new Map<string, number>()
   firstViolation: string | null = null
@@ -122,18 +122,18 @@ export class InvariantChecker {
     const exempt = plan === null || ready.length === 0 || REASONS_WITHOUT_FAILOVER.includes(plan.reason)
     for (const service of this.apiServer.list('Service')) {
       const { [POD_NAME_LABEL]: target } = (service.spec as { selector: Record<string, string> }).selector
-      const { name } = service.metadata
+      const { name, uid } = service.metadata
       if (exempt || target === undefined || ready.some((p) => p.metadata.name === target))
-        this.unreadySinceMsByServiceName.delete(name)
+        this.unreadySinceMsByServiceUid.delete(uid!)
       else if (
-        this.nowMs() - (this.unreadySinceMsByServiceName.get(name) ?? this.nowMs()) >
+        this.nowMs() - (this.unreadySinceMsByServiceUid.get(uid!) ?? this.nowMs()) >
         MAX_SERVICE_FAILOVER_MS
       )
         this.reportViolation(
           `${name} selected the unready pod ${target} for ${MAX_SERVICE_FAILOVER_MS / 1000} seconds`,
         )
-      else if (!this.unreadySinceMsByServiceName.has(name))
-        this.unreadySinceMsByServiceName.set(name, this.nowMs())
+      else if (!this.unreadySinceMsByServiceUid.has(uid!))
+        this.unreadySinceMsByServiceUid.set(uid!, this.nowMs())
     }
   }
 
