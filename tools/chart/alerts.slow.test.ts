@@ -96,6 +96,18 @@ test('reports a missing operator if one ran before, or if trackers run in pods',
   await assertFires(seriesOf(inPod, [{}]), 'SkepNoOperator')
 })
 
+test('reports a full table and a stuck migration if all shards have the same labels', async () => {
+  const series = [95, 10, 10].flatMap((peers, shard) =>
+    Object.entries({ shard_id: shard, shard_pending_slots: 5, peers, peers_capacity: 100 }).map(
+      ([name, value]) => [`skep_${name}{job="skep",instance="h${shard}",skep_cluster="t"}`, `${value}+0x30`],
+    ),
+  )
+  assert.deepEqual(await firingAlerts(Object.fromEntries(series), 25), [
+    'SkepMigrationStuck',
+    'SkepTableAlmostFull',
+  ])
+})
+
 test('the runbook of each alert is a section that exists', () => {
   const { groups } = parse(readFileSync(ALERT_RULES_PATH, 'utf8')) as {
     groups: { rules: { alert: string; annotations: { runbook: string } }[] }[]

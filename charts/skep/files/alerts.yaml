@@ -53,12 +53,13 @@ groups:
           description: The other replicas handle its traffic. One more failure may lose quorum.
           runbook: docs/kubernetes/runbooks.md#skepreplicanotserving
       - alert: SkepMigrationStuck
-        expr: min by (namespace, skep_cluster) (min_over_time(skep_shard_pending_slots[15m])) > 0 and max by (namespace, skep_cluster) (changes(skep_shard_pending_slots[15m])) == 0 and max by (namespace, skep_cluster) (skep_shard_id) == 0
+        # Only shard 0 counts. Outside Kubernetes, all shards may have the same labels.
+        expr: min by (namespace, job, skep_cluster) (min_over_time(skep_shard_pending_slots[15m]) and skep_shard_id == 0) > 0 and max by (namespace, job, skep_cluster) (changes(skep_shard_pending_slots[15m]) and skep_shard_id == 0) == 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} slots of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} have not moved for 15 minutes"
+          summary: "{{ $value }} slots of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.skep_cluster $labels.job }} have not moved for 15 minutes"
           description: Their current shards keep serving them. The source or the target may have no leader. skep ctl shards shows the reason.
           runbook: docs/kubernetes/runbooks.md#skepmigrationstuck
       - alert: SkepDiskFull
@@ -89,12 +90,12 @@ groups:
           description: The previous certificate stays in use until it expires. The replica's status reports what is wrong with the files.
           runbook: docs/kubernetes/runbooks.md#skepcertificateunusable
       - alert: SkepTableAlmostFull
-        expr: sum by (namespace, skep_cluster, pod) (skep_peers) / sum by (namespace, skep_cluster, pod) (skep_peers_capacity) > 0.9
+        expr: sum without (family) (skep_peers) / sum without (family) (skep_peers_capacity) > 0.9
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: The swarm table of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} is {{ $value | humanizePercentage }} full
+          summary: The swarm table of {{ or $labels.pod $labels.instance }} is {{ $value | humanizePercentage }} full
           description: When the table is full, new peers get a response but are not stored. Its capacity is fixed at bootstrap, so back up and restore into a cluster with a larger spec.memory.
           runbook: docs/kubernetes/runbooks.md#skeptablealmostfull
       - alert: SkepTorrentsUnseeded
