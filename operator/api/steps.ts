@@ -72,7 +72,7 @@ export type ReconcileStep =
       /** Delete without a grace period, because the pod's node is gone. */
       readonly force: boolean
       /** The reason for deleting the pod. */
-      readonly cause: 'rollout' | 'cannot start' | 'recover'
+      readonly cause: 'rollout' | 'cannot start' | 'displaced voter' | 'recover'
     }
   /** Deletes a PersistentVolumeClaim whose Raft member was removed or whose cluster is being deleted. */
   | { readonly kind: 'delete-claim'; readonly claimName: string; readonly uid: string }

@@ -26,6 +26,7 @@ import {
   type StoredValueOf,
   withCelRules,
 } from './schema.ts'
+import { formatRfc3339 } from './units.ts'
 
 export const API_GROUP = 'skep.dev'
 export const API_VERSION = 'v1alpha1'
@@ -401,3 +402,23 @@ export const conditionState = (
   reason: string,
   message: string,
 ): ConditionState => ({ status, reason, message })
+
+type ResourceWithConditions = {
+  readonly metadata: { readonly generation: number }
+  readonly status?: { readonly conditions?: readonly Condition[] | undefined } | undefined
+}
+
+/** Returns the resource's next condition of this type. Only a new status changes its transition time. */
+export const nextCondition = (
+  { metadata, status }: ResourceWithConditions,
+  type: string,
+  state: ConditionState,
+  nowMs: number,
+): Condition => ({
+  type,
+  ...state,
+  observedGeneration: metadata.generation,
+  lastTransitionTime:
+    status?.conditions?.find((c) => c.type === type && c.status === state.status)?.lastTransitionTime ??
+    formatRfc3339(nowMs),
+})

@@ -233,11 +233,8 @@ const evictOrDeletePod = async (
   step: StepOfKind<'delete-pod'>,
 ): Promise<void> => {
   const { namespace } = writer.trackerCluster.metadata
-  const ready = observed.pods.filter((p) => p.isReady && !p.isTerminating)
-  // Evict the pod so that the disruption budget applies, since a node drain may be in progress. While this
-  // pod or an optional replica is unready, the budget blocks every eviction, including those of a drain.
-  const isBudgetFree = ready.length >= (observed.statefulSet?.replicas ?? 0)
-  if (step.cause === 'rollout' && isBudgetFree && ready.some((p) => p.uid === step.uid)) {
+  // Evict a serving pod so that the disruption budget applies, since a node drain may be in progress.
+  if (step.cause === 'rollout' && observed.pods.some((p) => p.uid === step.uid && p.isReady)) {
     await writer.context.api.evictPod(namespace, step.podName, step.uid)
     clusterState(writer.context, writer.trackerCluster).recentWrites.recordDelete(
       'Pod',

@@ -132,6 +132,29 @@ test('a scheduled backup creates a CronJob, updates it when the cluster is resiz
   assert.equal(backupStatus(w).lastFailure, undefined, 'a later success clears the failure')
 })
 
+test('a mistyped StorageClass is reported and can be corrected, but a bound claim stays', async () => {
+  const w = createTestContext()
+  createDemoCluster(w, {}, { clusterID: 'c', replicas: 3 })
+  const claim = () => w.apiServer.get('PersistentVolumeClaim', 'ns', 'b-backup')!
+  const recreateWith = async (className: string) => {
+    if (w.apiServer.get('TrackerBackup', 'ns', 'b')) w.apiServer.delete('TrackerBackup', 'ns', 'b', {})
+    createTrackerBackup(w, { storage: { className } })
+    await reconcileBackup(w, 'ns', 'b')
+    if (claim().metadata.deletionTimestamp) w.apiServer.removeImmediately(claim())
+    await reconcileBackup(w, 'ns', 'b')
+    return claim().spec!.storageClassName
+  }
+  assert.equal(await recreateWith('fsat'), 'fsat')
+  w.apiServer.updateObject(claim(), { status: { phase: 'Pending' } })
+  w.apiServer.updateObject(w.apiServer.get('Job', 'ns', 'b-backup')!, { status: { active: 1 } })
+  w.creationError = 'storageclass "fsat" not found'
+  await reconcileBackup(w, 'ns', 'b')
+  assert.equal(formatReadyCondition(w), 'False PodCreationFailed: storageclass "fsat" not found')
+  assert.equal(await recreateWith('fast'), 'fast')
+  w.apiServer.updateObject(claim(), { spec: { ...claim().spec, volumeName: 'pv1' } })
+  assert.equal(await recreateWith('slow'), 'fast')
+})
+
 test('backup files are named by time, and listing skips partial files and other clusters', () => {
   assert.equal(backupFileName('demo', Date.parse('2026-11-21T14:05:01.999Z')), 'demo-20261121T140501Z.skep')
   const names = [

@@ -1,17 +1,22 @@
 // Reconciles a TrackerBackup: its claim, its Job or CronJob, and its status. The snapshot itself is taken by
 // operator/jobs/backup.ts in the Job's pod. Deleting a TrackerBackup does not delete its files.
 
-import type { KubeObject } from '../api/clients.ts'
+import type { KubeObject, KubernetesApi } from '../api/clients.ts'
 import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
 import { BACKUP_NAME_LABEL } from '../api/labels.ts'
-import type { Condition, TrackerBackup, TrackerCluster } from '../api/types.ts'
-import { formatRfc3339 } from '../api/units.ts'
-import { buildBackupJobOrCronJob, buildBackupVolumeClaim } from '../resources/backup.ts'
+import {
+  type Condition,
+  conditionState,
+  nextCondition,
+  type TrackerBackup,
+  type TrackerCluster,
+} from '../api/types.ts'
+import { backupClaimName, buildBackupJobOrCronJob, buildBackupVolumeClaim } from '../resources/backup.ts'
 import { firstDriftedFieldPath } from '../resources/drift.ts'
 import { withHashAnnotation } from '../resources/objects.ts'
 import type { ReconcileContext } from './context.ts'
-import { isJobWithoutPod, toObservedStatefulSet } from './observe-objects.ts'
-import { writeStatusIfChanged } from './status.ts'
+import { isJobWithoutPod, neverBoundStateOf, toObservedStatefulSet } from './observe-objects.ts'
+import { recordChangeOfReason, writeStatusIfChanged } from './status.ts'
 
 const REQUEUE_WHILE_JOB_RUNS_MS = 10_000
 const REQUEUE_WHEN_IDLE_MS = 60_000
@@ -33,20 +38,14 @@ export const reconcileBackup = async (
       withDefaultImageRepository(cluster as unknown as TrackerCluster, context.defaultImageRepository),
     )
   const runs = backupRunsOf(context, backup)
-  const podless = context.api
-    .listCached('Job', namespace, { [BACKUP_NAME_LABEL]: name })
-    .find(isJobWithoutPod)
-  const creationError = podless === undefined ? '' : await context.api.readCreationError(podless)
+  const claim = context.api.getCached('PersistentVolumeClaim', namespace, backupClaimName(backup))
+  const blocked =
+    claim?.status?.phase === 'Pending'
+      ? claim
+      : context.api.listCached('Job', namespace, { [BACKUP_NAME_LABEL]: name }).find(isJobWithoutPod)
+  const creationError = blocked === undefined ? '' : await context.api.readCreationError(blocked)
   const status = backupStatusOf(context, backup, cluster === null, runs, creationError)
-  const [condition] = status.conditions
-  const before = backup.status?.conditions?.find((c) => c.type === 'Ready')
-  if (condition !== undefined && before?.reason !== condition.reason)
-    await context.api.recordEvent({
-      regarding: found,
-      type: condition.status === 'False' ? 'Warning' : 'Normal',
-      reason: condition.reason,
-      message: condition.message,
-    })
+  await recordChangeOfReason(context, found, status.conditions[0]!)
   await writeStatusIfChanged(context, found, status)
   return runs.some((r) => r.state === 'running') ? REQUEUE_WHILE_JOB_RUNS_MS : REQUEUE_WHEN_IDLE_MS
 }
@@ -58,8 +57,7 @@ const applyBackupClaimAndJob = async (
 ): Promise<void> => {
   const { namespace } = backup.metadata
   const volume = buildBackupVolumeClaim(backup)
-  if (volume !== null && api.getCached('PersistentVolumeClaim', namespace, volume.metadata.name) === null)
-    await api.serverSideApply(volume)
+  if (volume !== null) await applyBackupClaim(api, volume)
   // Create no backup Job before the cluster has bootstrapped, because the Job would fail.
   if (cluster.status?.clusterID === undefined) return
   const size = cluster.status.replicas ?? 1
@@ -79,6 +77,17 @@ const applyBackupClaimAndJob = async (
   // If spec.schedule was added or removed, delete the Job or CronJob that is no longer needed.
   if (api.getCached(other, namespace, run.metadata.name) !== null)
     await api.delete(other, namespace, run.metadata.name, {})
+}
+
+/** Creates the claim. One that requests other storage and was never bound is deleted first. */
+const applyBackupClaim = async (api: KubernetesApi, desired: KubeObject): Promise<void> => {
+  const { name, namespace } = desired.metadata
+  const existing = api.getCached('PersistentVolumeClaim', namespace!, name)
+  if (existing === null) return void (await api.serverSideApply(desired))
+  const unbound = neverBoundStateOf(existing)
+  // The deletion fails if the claim was bound after it was observed.
+  if (unbound && unbound.storage !== neverBoundStateOf(desired)!.storage)
+    await api.delete('PersistentVolumeClaim', namespace!, name, { resourceVersion: unbound.resourceVersion })
 }
 
 type BackupJobRun = {
@@ -187,37 +196,20 @@ const backupStatusOf = (
   const lastFailure = (newestFailure ?? '') > (lastSuccess ?? '') ? newestFailure : undefined
   const readyCondition =
     creationError !== ''
-      ? { status: 'False' as const, reason: 'PodCreationFailed', message: creationError }
+      ? conditionState('False', 'PodCreationFailed', creationError)
       : lastFailure !== undefined
-        ? { status: 'False' as const, reason: 'Failed', message: lastFailure.replace(/^\S*: /, '') }
+        ? conditionState('False', 'Failed', lastFailure.replace(/^\S*: /, ''))
         : lastSuccess !== undefined
-          ? {
-              status: 'True' as const,
-              reason: 'Saved',
-              message: `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}`,
-            }
+          ? conditionState('True', 'Saved', `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}`)
           : orphan
-            ? {
-                status: 'Unknown' as const,
-                reason: 'NoCluster',
-                message: `TrackerCluster ${backup.spec.clusterName} not found`,
-              }
-            : { status: 'Unknown' as const, reason: 'Waiting', message: 'no backup has completed yet' }
-  const old = before.conditions?.find((c) => c.type === 'Ready')
+            ? conditionState('Unknown', 'NoCluster', `TrackerCluster ${backup.spec.clusterName} not found`)
+            : conditionState('Unknown', 'Waiting', 'no backup has completed yet')
   return {
     observedGeneration: backup.metadata.generation,
     ...(lastSuccess === undefined ? {} : { lastSuccess }),
     ...(lastFile === undefined ? {} : { lastFile }),
     ...(lastBytes === undefined ? {} : { lastBytes }),
     ...(lastFailure === undefined ? {} : { lastFailure }),
-    conditions: [
-      {
-        type: 'Ready',
-        ...readyCondition,
-        observedGeneration: backup.metadata.generation,
-        lastTransitionTime:
-          old?.status === readyCondition.status ? old.lastTransitionTime : formatRfc3339(context.nowMs()),
-      },
-    ],
+    conditions: [nextCondition(backup, 'Ready', readyCondition, context.nowMs())],
   }
 }

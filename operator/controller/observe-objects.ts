@@ -131,10 +131,6 @@ export const toObservedVolumeClaim = (
   const ordinal = parseOrdinalSuffix(`data-${cluster.name}`, object.metadata.name)
   if (ordinal === null) return null
   const spec = object.spec as { resources?: { requests?: { storage?: string } } } | undefined
-  const { annotations, resourceVersion } = object.metadata
-  const storage = annotations?.[REQUESTED_STORAGE_ANNOTATION]
-  // Binding sets `volumeName` for good. A claim with a data source is a copy that a backup tool restores.
-  const mayHoldData = storage === undefined || object.spec?.volumeName || object.spec?.dataSourceRef
   return {
     name: object.metadata.name,
     ordinal,
@@ -146,8 +142,15 @@ export const toObservedVolumeClaim = (
       object.metadata.deletionTimestamp !== undefined || (owner !== undefined && owner.uid !== cluster.uid),
     requestedStorageBytes: parseByteQuantity(spec?.resources?.requests?.storage ?? '') ?? 0,
     isOwnedByCluster: owner?.uid === cluster.uid,
-    neverBound: mayHoldData ? undefined : { storage, resourceVersion },
+    neverBound: neverBoundStateOf(object),
   }
+}
+
+export const neverBoundStateOf = ({ metadata, spec }: KubeObject): ObservedVolumeClaim['neverBound'] => {
+  const storage = metadata.annotations?.[REQUESTED_STORAGE_ANNOTATION]
+  // Binding sets `volumeName` for good. A claim with a data source is a copy that a backup tool restores.
+  const mayHoldData = storage === undefined || spec?.volumeName || spec?.dataSourceRef
+  return mayHoldData ? undefined : { storage, resourceVersion: metadata.resourceVersion }
 }
 
 export const toObservedService = (object: KubeObject, protocol: 'udp' | 'http'): ObservedService => {

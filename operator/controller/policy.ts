@@ -6,13 +6,12 @@ import { createHmac } from 'node:crypto'
 import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
-import type { Condition, Torrent, TorrentPolicy, TrackerCluster } from '../api/types.ts'
-import { formatRfc3339 } from '../api/units.ts'
+import { nextCondition, type Torrent, type TorrentPolicy, type TrackerCluster } from '../api/types.ts'
 import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
 import { type ReconcileContext, readAgentsToken, replicaPodsOf } from './context.ts'
 import { controlApiAddressOf } from './observe.ts'
 import { buildDesiredAccessList, olderConflictingPolicy } from './policy-list.ts'
-import { writeStatusIfChanged } from './status.ts'
+import { recordChangeOfReason, writeStatusIfChanged } from './status.ts'
 
 const POLICY_FINALIZER = 'skep.dev/policy'
 const REQUEUE_WHEN_NOT_READY_MS = 5000
@@ -48,31 +47,17 @@ export const reconcilePolicy = async (
     policy,
     resource,
   )
-  const condition: Condition = {
-    type: 'Ready',
-    status: readyCondition.isReady ? 'True' : 'False',
-    reason: readyCondition.reason,
-    message: readyCondition.message,
-    observedGeneration: policy.metadata.generation,
-    lastTransitionTime:
-      unchangedReadyTransitionTime(policy, readyCondition.isReady) ?? formatRfc3339(context.nowMs()),
-  }
+  const { isReady, ...state } = readyCondition
+  const condition = nextCondition(
+    policy,
+    'Ready',
+    { status: isReady ? 'True' : 'False', ...state },
+    context.nowMs(),
+  )
   const status = { ...statusFields, observedGeneration: policy.metadata.generation, conditions: [condition] }
-  const before = policy.status?.conditions?.find((c) => c.type === 'Ready')
-  if (before?.reason !== readyCondition.reason)
-    await context.api.recordEvent({
-      regarding: found,
-      type: readyCondition.isReady ? 'Normal' : 'Warning',
-      reason: readyCondition.reason,
-      message: readyCondition.message,
-    })
+  await recordChangeOfReason(context, found, condition)
   await writeStatusIfChanged(context, patchedPolicy ?? found, status)
   return requeueAfterMs
-}
-
-const unchangedReadyTransitionTime = ({ status }: TorrentPolicy, ok: boolean): string | undefined => {
-  const before = status?.conditions?.find((c) => c.type === 'Ready')
-  return (before?.status === 'True') === ok ? before?.lastTransitionTime : undefined
 }
 
 const applyPolicyToCluster = async (

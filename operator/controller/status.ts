@@ -1,6 +1,7 @@
 // Writes a resource's status only if it changed, to avoid needless API requests and watch events.
 
 import type { KubeObject, KubernetesApi } from '../api/clients.ts'
+import type { Condition } from '../api/types.ts'
 
 /** Writes the status if it changed. Returns the updated object, or null if nothing was written. */
 export const writeStatusIfChanged = async (
@@ -9,6 +10,16 @@ export const writeStatusIfChanged = async (
   status: object,
 ): Promise<KubeObject | null> =>
   canonicalJson(object.status ?? {}) === canonicalJson(status) ? null : await api.putStatus(object, status)
+
+/** Records an event if the only condition of a resource gets another reason. */
+export const recordChangeOfReason = async (
+  { api }: { readonly api: KubernetesApi },
+  regarding: KubeObject,
+  { status, reason, message }: Condition,
+): Promise<void> => {
+  if ((regarding.status?.conditions as Condition[] | undefined)?.[0]?.reason !== reason)
+    await api.recordEvent({ regarding, type: status === 'False' ? 'Warning' : 'Normal', reason, message })
+}
 
 /** Serializes to JSON with sorted keys, because the API server does not preserve key order. */
 const canonicalJson = (value: unknown): string =>

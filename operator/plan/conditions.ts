@@ -5,15 +5,16 @@ import { formatCount } from '@skep/wire/format.ts'
 import { replicaPodLabelSelector } from '../api/labels.ts'
 import type { ReplicaStatusReport } from '../api/observed.ts'
 import type { Condition, ConditionType, MemberStatusEntry, TrackerClusterStatus } from '../api/types.ts'
-import { type ConditionState, conditionState } from '../api/types.ts'
-import { formatRfc3339, majorityOf, parseTimestampMs } from '../api/units.ts'
+import { type ConditionState, conditionState, nextCondition } from '../api/types.ts'
+import { formatRfc3339, parseTimestampMs } from '../api/units.ts'
 import { externalAnnounceUrls } from './announce-urls.ts'
 import { certificatesReadyCondition } from './certificates.ts'
+import { type ClusterHealth, clusterHealthOf } from './health.ts'
 import { servicesReadyCondition } from './infrastructure.ts'
 import { whyPodCannotStart } from './lifecycle.ts'
-import { countKnownVoters, countReachableVoters } from './membership.ts'
+import { countKnownVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
-import { readyConditionOfShards, worstConditionOfShards } from './shards/status.ts'
+import { worstConditionOfShards } from './shards/status.ts'
 import {
   countReadyPods,
   isUnavailableOptionalReplica,
@@ -24,6 +25,7 @@ import {
   nodeOf,
   type PlannerDecision,
   type PlannerView,
+  podAndNodeOf,
   podNameOf,
   tolerableVoterFailures,
   votersOf,
@@ -40,7 +42,7 @@ const MIN_ANNOUNCES_FOR_NAT_CHECK = 200
  * Reasons of the Ready condition that imply that all replicas of the cluster were ready at some earlier time.
  */
 const ONCE_READY_REASON_PATTERN =
-  /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated|SlotsUnavailable|HealthUnknown)$/
+  /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated|DiskWriteFailed|HealthUnknown)$/
 /** Matches the planner's reason codes that indicate a problem and set the Degraded condition. */
 const DEGRADED_REASON_PATTERN =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
@@ -51,8 +53,15 @@ export const computeClusterConditions = (
   settled: boolean,
   repeated: number,
 ): Condition[] => {
+  const health = clusterHealthOf(v, { members: memberStatusEntriesOf(v), voters: countKnownVoters(v) })
+  const formed = ONCE_READY_REASON_PATTERN.test(
+    v.status.conditions?.find((c) => c.type === 'Ready')?.reason ?? '',
+  )
+  // A new or hibernated cluster is not expected to serve.
+  const outage = formed && !v.spec.hibernated ? health.outage : null
+  const degraded = worstConditionOfShards(v, 'Degraded', degradedCondition(v, decision, health.fault))
   const all: Record<ConditionType, ConditionState | null> = {
-    Ready: readyConditionOfShards(v, readyCondition(v)),
+    Ready: readyCondition(v, health, formed),
     Progressing: settled
       ? conditionState('False', 'Reconciled', 'the cluster matches its spec')
       : conditionState(
@@ -68,58 +77,53 @@ export const computeClusterConditions = (
       decision.reason,
       decision.message,
     ),
-    Degraded: worstConditionOfShards(v, 'Degraded', degradedCondition(v, decision)),
-    QuorumAtRisk: worstConditionOfShards(v, 'QuorumAtRisk', quorumAtRiskCondition(v)),
+    Degraded: outage === null ? degraded : degradedInOutage(degraded, outage, health.summary),
+    QuorumAtRisk: worstConditionOfShards(
+      v,
+      'QuorumAtRisk',
+      outage ?? health.risk ?? quorumAtRiskCondition(v),
+    ),
     Stalled: stalledCondition(v, decision, settled, repeated),
     ClientIPPreserved: clientIPPreservedCondition(v),
     ServicesReady: servicesReadyCondition(v),
     MulticastReady: multicastReadyCondition(v),
     CertificatesReady: certificatesReadyCondition(v),
   }
-  return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : withTransitionTime(v, type, s)))
+  return Object.entries(all).flatMap(([type, s]) =>
+    s === null ? [] : nextCondition(v.observed.trackerCluster, type, s, v.nowMs),
+  )
 }
 
 /** True if the operator has nothing more to do for the current spec. */
 const isAtRest = ({ reason }: PlannerDecision, settled: boolean): boolean =>
   settled || reason === 'Paused' || reason === 'Hibernated'
 
-const withTransitionTime = (v: PlannerView, type: string, s: ConditionState): Condition => {
-  const before = v.status.conditions?.find((c) => c.type === type)
-  const kept = before !== undefined && before.status === s.status
-  return {
-    type,
-    ...s,
-    lastTransitionTime: kept ? before.lastTransitionTime : formatRfc3339(v.nowMs),
-    observedGeneration: v.observed.trackerCluster.metadata.generation,
-  }
-}
-
 /**
  * Computes the Ready condition: clients are being served. A new cluster becomes ready once all replicas are
  * up. After that, losing a replica does not make it unready.
  */
-const readyCondition = (v: PlannerView): ConditionState => {
-  const before = v.status.conditions?.find((c) => c.type === 'Ready')
-  const formed = before !== undefined && ONCE_READY_REASON_PATTERN.test(before.reason)
+const readyCondition = (
+  v: PlannerView,
+  { outage, message }: ClusterHealth,
+  formed: boolean,
+): ConditionState => {
   const readyCount = countReadyPods(v)
   if (v.clusterID === null)
     return conditionState('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
   if (v.spec.hibernated && v.pods.size === 0)
     return conditionState('False', 'Hibernated', 'the cluster is hibernated: spec.hibernated is set')
-  if (v.leader === null && readyCount > 0 && v.reports.size < v.pods.size)
+  if (formed && v.leader !== null && readyCount === 0)
+    return conditionState(
+      'False',
+      'NoEndpoint',
+      `${v.leader.podName} is the leader, but no replica is ready to serve clients`,
+    )
+  if (outage !== null) return conditionState('False', formed ? outage.reason : 'Forming', message)
+  if (v.leader === null && v.reports.size < v.pods.size)
     return conditionState(
       'Unknown',
       'ControlAPIUnreachable',
       'replicas are ready, but the operator cannot reach their control API',
-    )
-  // Keep the Ready condition True during an election: replicas stay ready for ten seconds without a leader.
-  if (v.leader === null && readyCount > 0 && formed)
-    return conditionState('True', 'Electing', 'a leader election is in progress; replicas are still ready')
-  if (v.leader === null)
-    return conditionState(
-      'False',
-      isQuorumLost(v) ? 'QuorumLost' : formed ? 'NoLeader' : 'Forming',
-      'the cluster has no leader, so new peers cannot be stored',
     )
   const skipped = memberStatusEntriesOf(v).filter((m) => m.skipped).length
   if (!formed && (readyCount + skipped < v.desiredScale.replicas || votersOf(v).length < v.desiredVoterCount))
@@ -128,32 +132,32 @@ const readyCondition = (v: PlannerView): ConditionState => {
       'Forming',
       `${readyCount} of ${formatCount(v.desiredScale.replicas, 'replica')} ready, ${votersOf(v).length} of ${formatCount(v.desiredVoterCount, 'voter')}`,
     )
-  if (readyCount === 0)
+  // Keep the Ready condition True during an election: replicas stay ready for ten seconds without a leader.
+  if (v.leader === null)
+    return conditionState('True', 'Electing', 'a leader election is in progress; replicas are still ready')
+  if (v.observed.sharding?.list === null)
     return conditionState(
-      'False',
-      'NoEndpoint',
-      `${v.leader.podName} is the leader, but no replica is ready to serve clients`,
+      'Unknown',
+      'HealthUnknown',
+      `cannot read the list of shards: ${v.observed.sharding.listError}`,
     )
   return conditionState(
     'True',
     'Serving',
-    `${v.leader.podName} is the leader, ${formatCount(readyCount, 'replica')} ready to serve clients`,
+    message ||
+      `${v.leader.podName} is the leader, ${formatCount(readyCount, 'replica')} ready to serve clients`,
   )
 }
 
-const isQuorumLost = (v: PlannerView): boolean => {
-  const known = countKnownVoters(v)
-  const hibernated = (v.observed.statefulSet?.replicas ?? 0) === 0
-  return (
-    !hibernated &&
-    v.leader === null &&
-    known > 0 &&
-    countReachableVoters(v) < majorityOf(known) &&
-    countReadyPods(v) === 0
-  )
-}
+/** Adds the extent of an outage to the `cause` that the operator found, which also says what to do. */
+const degradedInOutage = (cause: ConditionState, outage: ConditionState, summary: string): ConditionState =>
+  cause.status === 'True' ? { ...cause, message: summary + cause.message.replace(summary, '') } : outage
 
-const degradedCondition = (v: PlannerView, decision: PlannerDecision): ConditionState => {
+const degradedCondition = (
+  v: PlannerView,
+  decision: PlannerDecision,
+  fault: ConditionState | null,
+): ConditionState => {
   if (v.observed.podCreationError !== '')
     return conditionState('True', 'PodCreationFailed', v.observed.podCreationError)
   if (DEGRADED_REASON_PATTERN.test(decision.reason))
@@ -196,19 +200,11 @@ const degradedCondition = (v: PlannerView, decision: PlannerDecision): Condition
     )
       return conditionState('True', 'PodCannotStart', why)
   }
-  return capacityCondition(v)
+  return fault ?? capacityCondition(v)
 }
 
 /** Computes the Degraded condition of a cluster whose replicas all run. */
 const capacityCondition = (v: PlannerView): ConditionState => {
-  const disk =
-    v.raftMembers.find((m) => m.isDiskFailing)?.name ?? nameOfFirstMatchingReplica(v, (r) => r.isDiskFull)
-  if (disk !== undefined)
-    return conditionState(
-      'True',
-      'DiskWriteFailed',
-      `${disk} cannot write to its disk: new peers are rejected while it is the leader`,
-    )
   if (v.desiredScale.tableFullWarning !== '')
     return conditionState('True', 'TableNearlyFull', v.desiredScale.tableFullWarning)
   const maxReplicas = maxSchedulableReplicas(v.observed, v.spec)
@@ -218,39 +214,22 @@ const capacityCondition = (v: PlannerView): ConditionState => {
       'TooFewNodes',
       `the spec requests ${formatCount(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
     )
-  const full = nameOfFirstMatchingReplica(v, (r) => r.swarmTableUsedFraction > 0.95)
+  const full = [...v.reports.values()].find((r) => r.swarmTableUsedFraction > 0.95)
   if (full !== undefined)
     return conditionState(
       'True',
       'TableNearlyFull',
-      `the swarm table of ${full} is more than 95% full: new peers may not be stored`,
+      `the swarm table of ${full.name} is more than 95% full: new peers may not be stored`,
     )
   return conditionState('False', 'AsExpected', 'no problems detected')
 }
 
-const nameOfFirstMatchingReplica = (
-  v: PlannerView,
-  fits: (r: ReplicaStatusReport) => boolean,
-): string | undefined => [...v.reports.values()].find(fits)?.name
-
-const podAndNodeOf = (v: PlannerView, ordinal: number): string =>
-  `${podNameOf(v, ordinal)}${nodeOf(v, ordinal) && ` on ${nodeOf(v, ordinal)}`}`
-
+/** Computes the QuorumAtRisk condition from what the health does not cover: the spec and the nodes. */
 const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
   if (v.pods.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
-  const unreachable = [...v.unreachableSinceMs.keys()].map((i) => podAndNodeOf(v, i)).join(', ')
   if (v.leader === null)
-    return isQuorumLost(v)
-      ? conditionState(
-          'True',
-          'QuorumLost',
-          `a majority of the voters is lost${unreachable && `; unreachable: ${unreachable}`}`,
-        )
-      : conditionState('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
+    return conditionState('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
   const all = votersOf(v)
-  const silent = all
-    .filter((m) => !m.isReachableFromLeader)
-    .map((m) => (m.podOrdinal === null ? m.name : podAndNodeOf(v, m.podOrdinal)))
   const more = tolerableVoterFailures(all)
   if (all.length === 1)
     return v.desiredVoterCount === 1
@@ -264,12 +243,6 @@ const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
           'OneVoter',
           `the cluster has a single voter until ${formatCount(v.desiredVoterCount, 'replica')} can vote: losing it loses quorum`,
         )
-  if (more <= 0)
-    return conditionState(
-      'True',
-      'NoFaultTolerance',
-      `${silent.length === 0 ? formatCount(all.length, 'voter') : `${silent.join(', ')} unreachable`}: one more failure loses quorum`,
-    )
   const shared = largestGroupOnOneNode(
     v,
     all.filter((m) => m.isReachableFromLeader),

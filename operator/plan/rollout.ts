@@ -61,7 +61,13 @@ export const planReturnOfNodeToVoter = (v: PlannerView): PlannerDecision | null 
       p.createdAtMs < voter.createdAtMs &&
       (p.readinessChangedAtMs ?? 0) >= voter.createdAtMs - 1000,
   )
-  return pod ? replacePodDecision(pod, 1, `it took the place of the voter ${voter.name}`) : null
+  if (pod === undefined) return null
+  return {
+    // The pending voter has used up the disruption budget, so an eviction would fail.
+    step: { kind: 'delete-pod', podName: pod.name, uid: pod.uid, force: false, cause: 'displaced voter' },
+    reason: 'RollingOut',
+    message: `deleting ${pod.name}, which took the node of the voter ${voter.name}`,
+  }
 }
 
 export const planRollout = (v: PlannerView): PlannerDecision | null => {

@@ -245,6 +245,9 @@ export const tolerableVoterFailures = (vs: readonly RaftMemberWithHealth[]): num
 export const nodeOf = (v: PlannerView, ordinal: number | null): string =>
   v.pods.get(ordinal ?? -1)?.nodeName ?? ''
 
+export const podAndNodeOf = (v: PlannerView, ordinal: number): string =>
+  `${podNameOf(v, ordinal)}${nodeOf(v, ordinal) && ` on ${nodeOf(v, ordinal)}`}`
+
 /** Returns the most of these members that run on the same node. */
 export const largestGroupOnOneNode = (
   v: PlannerView,

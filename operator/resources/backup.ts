@@ -13,6 +13,7 @@ import { SERVER_CERTIFICATE_PATH, serverCertificateOnlyVolume } from './certific
 import { NETWORK_KEY_MOUNT_PATH } from './config.ts'
 import { BACKUP_MOUNT_PATH, buildJobPodSpec, claimVolume } from './jobs.ts'
 import { NETWORK_KEY_MOUNT, networkKeyVolume } from './pod.ts'
+import { buildVolumeClaim } from './statefulset.ts'
 
 /** Time limit for a backup Job. */
 const BACKUP_JOB_DEADLINE_SECONDS = 3600
@@ -29,20 +30,12 @@ const backupLabels = ({ metadata, spec }: TrackerBackup): Record<string, string>
 export const buildBackupVolumeClaim = (backup: TrackerBackup): KubeObject | null => {
   const { storage } = applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec)
   if (storage.claimName !== undefined) return null
-  return {
-    apiVersion: 'v1',
-    kind: 'PersistentVolumeClaim',
-    metadata: {
-      name: backupClaimName(backup),
-      namespace: backup.metadata.namespace,
-      labels: backupLabels(backup),
-    },
-    spec: {
-      accessModes: ['ReadWriteOnce'],
-      ...(storage.className === undefined ? {} : { storageClassName: storage.className }),
-      resources: { requests: { storage: storage.size } },
-    },
+  const metadata = {
+    name: backupClaimName(backup),
+    namespace: backup.metadata.namespace,
+    labels: backupLabels(backup),
   }
+  return buildVolumeClaim(backup.spec.clusterName, metadata, storage)
 }
 
 /** Returns the backup Job or CronJob. It tries the `size` replicas in turn until one returns a snapshot. */

@@ -11,6 +11,7 @@ import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerBackup, TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
 import { buildBackupJobOrCronJob, buildBackupVolumeClaim } from './backup.ts'
 import { readBootstrapConfig } from './config.ts'
+import { buildPodDisruptionBudget } from './disruption-budget.ts'
 import { firstDriftedFieldPath } from './drift.ts'
 import { buildReplicaVolumeJob } from './jobs.ts'
 import {
@@ -321,4 +322,16 @@ test('statistics move off the HTTP port, unless the image is too old or the spec
     assert.equal(pod.includes('"--stats-port=health"'), isHidden)
     assert.equal(pod.includes('"skep.dev/metrics-port":"8167"'), isHidden)
   }
+})
+
+test('the disruption budget allows one eviction among the replicas that are not skipped', () => {
+  const members = [0, 1, 2, 3, 4].map((i) => ({
+    name: `t-${i}`,
+    role: 'Learner' as const,
+    ready: true,
+    skipped: i === 3,
+  }))
+  const { spec } = buildPodDisruptionBudget({ ...fakeTrackerCluster({}), status: { members } })
+  assert.deepEqual([spec!.minAvailable, spec!.maxUnavailable], [3, undefined])
+  assert.match(JSON.stringify(spec!.selector), /pod-name","operator":"NotIn","values":\["t-3"\]/)
 })

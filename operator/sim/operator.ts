@@ -149,8 +149,7 @@ const faultInjectingKubernetesApi = (s: SimEnvironment, cache: OperatorWatchCach
       }),
     evictPod: (namespace, pod, uid) =>
       writing(`evict ${pod}`, () => {
-        const others = s.kubernetes.listReplicaPods().filter((p) => p.metadata.name !== pod)
-        if (others.some((p) => !isPodReady(p)))
+        if (!budgetAllowsEviction(s, pod))
           throw new ApiError(HTTP_TOO_MANY_REQUESTS, 'the disruption budget forbids it')
         invariants.checkBeforeDelete('Pod', pod, { uid })
         apiServer.delete('Pod', namespace, pod, { uid })
@@ -158,6 +157,24 @@ const faultInjectingKubernetesApi = (s: SimEnvironment, cache: OperatorWatchCach
     readCreationError: () => Promise.resolve(''),
     recordEvent: () => Promise.resolve(),
   }
+}
+
+type BudgetSpec = {
+  maxUnavailable?: number
+  minAvailable?: number
+  selector: { matchExpressions?: { values: string[] }[] }
+}
+
+/** Decides as Kubernetes does, whose `maxUnavailable` is relative to the size of the StatefulSet. */
+const budgetAllowsEviction = ({ apiServer, kubernetes }: SimEnvironment, pod: string): boolean => {
+  const budget = apiServer.get('PodDisruptionBudget', 'n', 't')?.spec as BudgetSpec | undefined
+  const excluded = budget?.selector.matchExpressions?.[0]?.values ?? []
+  if (budget === undefined || excluded.includes(pod)) return true
+  const size = Number(apiServer.get('StatefulSet', 'n', 't')?.spec?.replicas)
+  const remaining = kubernetes
+    .listReplicaPods()
+    .filter((p) => isPodReady(p) && ![pod, ...excluded].includes(p.metadata.name))
+  return remaining.length >= (budget.minAvailable ?? size - budget.maxUnavailable!)
 }
 
 const faultInjectingControlApi = (s: SimEnvironment): ReplicaControlApi => {

@@ -3,7 +3,7 @@
 
 import { formatNumber } from '../format.ts'
 
-const SLOT_COUNT = 1024
+export const SLOT_COUNT = 1024
 
 /** The fields of `ShardReplica` that matter for health. As in protobuf JSON, an absent flag is false. */
 export type ReplicaState = Partial<

@@ -227,17 +227,64 @@ test("another shard has a valid spec with shard 0's Secrets", () => {
   )
 })
 
-test('shard 0 is Ready only while all slots are known to be available', () => {
-  const readyOf = (more: Partial<ObservedSharding>, health = healthWith(SERVING)) => {
-    const { conditions } = plan(2, [shard(1)], ['Active'], more, '', health)
-    const { status, reason, message } = conditions.find(({ type }) => type === 'Ready')!
-    return `${status} ${reason}: ${message}`
+const healthConditionsOf = ({ conditions }: ReturnType<typeof plan>): string[] =>
+  conditions
+    .filter(({ type }) => /^(Ready|Degraded|QuorumAtRisk)$/.test(type))
+    .map(({ status, reason, message }) => `${status} ${reason}: ${message}`)
+
+test('no condition is green during an outage, even if the status of the failed shard still is', () => {
+  const conditionsWith = (replica: ReplicaState) =>
+    healthConditionsOf(plan(2, [shard(1)], ['Active'], {}, '', healthWith(replica)))
+  for (const [replica, reason, problem] of [
+    [{ address: 'a:1' }, 'QuorumLost', 'no replica responds (a:1)'],
+    [{ ...SERVING, serving: false }, 'NoLeader', 'no leader'],
+    [
+      { ...SERVING, name: 'a', diskFailing: true },
+      'DiskWriteFailed',
+      'new peers are rejected: the disk is full or failing on a',
+    ],
+  ] as const) {
+    const text = `${reason}: outage: 512 of 1,024 slots are unavailable; shard 1: ${problem}`
+    assert.deepEqual(conditionsWith(replica), [`False ${text}`, `True ${text}`, `True ${text}`])
   }
+})
+
+test('counts the unavailable slots from the statuses while shard 0 is down', () => {
+  const lost = observe('status voters=3\npods 0:lost(1m) 1:lost(1m) 2:lost(1m)\nraft')
+  const slots = [342, 341, 341].map((slots, id) => ({ id, slots }))
+  const trackerCluster = { ...lost.trackerCluster, status: { ...lost.trackerCluster.status, shards: slots } }
+  const withRoles = (id: number, ...roles: string[]) => {
+    const { cluster, ...rest } = shard(id)
+    const members = roles.map((role, i) => ({ name: `s${id}-${i}`, role, ready: role === 'Leader' }))
+    return { ...rest, cluster: { ...cluster, status: { ...cluster.status, voters: 3, members } } }
+  }
+  const shards = [
+    withRoles(1, 'Leader', 'Voter', 'Unreachable', 'Unreachable', 'Unreachable'),
+    withRoles(2, 'Learner', 'Unreachable', 'Voter', 'Unreachable'),
+  ]
+  const sharding = {
+    desiredCount: 3,
+    shards,
+    stoppedShardIds: [],
+    replicaKeyIds: [],
+    list: null,
+    listError: '',
+  }
+  const observed = { ...lost, trackerCluster, sharding } as unknown as ObservedCluster
+  const conditions = healthConditionsOf(planReconcile(observed, CASE_START_EPOCH_MS))
+  for (const text of conditions) assert.match(text, /QuorumLost: outage: 683 of 1,024 slots are unavailable/)
+  assert.match(conditions[0]!, /shard 0: no replica responds .*; shard 2: no quorum without s2-1, s2-3$/)
+})
+
+test('a shard that lacks the latest configuration sets Degraded', () => {
+  const [, degraded] = healthConditionsOf(plan(2, [shard(1)], ['Active'], {}, '', healthWith(SERVING, true)))
+  assert.match(degraded!, /^True ConfigBehind: degraded.*shard 1: the latest config/)
+})
+
+test('shard 0 is Ready only while all slots are known to be available', () => {
+  const readyOf = (more: Partial<ObservedSharding>, health = healthWith(SERVING)) =>
+    healthConditionsOf(plan(2, [shard(1)], ['Active'], more, '', health))[0]!
   assert.match(readyOf({}), /^True Serving: t-0 is the leader/)
-  assert.equal(
-    readyOf({}, healthWith({ address: 'a:1' })),
-    'False SlotsUnavailable: outage: 512 of 1,024 slots are unavailable; shard 1: no replica responds (a:1)',
-  )
   assert.match(readyOf({}, healthWith(SERVING, true)), /^True Serving: degraded.*shard 1: the latest config/)
   assert.match(readyOf({ list: null }), /^Unknown HealthUnknown/)
 })

@@ -1,6 +1,5 @@
 // Reports the other shards in the status of shard 0.
 
-import { describeHealth, healthOf } from '@skep/wire/tracker/health.ts'
 import { shardNumberOf } from '../../api/labels.ts'
 import { type ConditionState, conditionState, type TrackerClusterStatus } from '../../api/types.ts'
 import { listedShardOf, type PlannerView } from './plan.ts'
@@ -39,16 +38,6 @@ export const worstConditionOfShards = (
       worst = conditionState(found.status, found.reason, `shard ${shard.id}: ${found.message}`)
   }
   return worst
-}
-
-/** Returns the Ready condition of the whole deployment. `own` is that of shard 0. */
-export const readyConditionOfShards = ({ observed }: PlannerView, own: ConditionState): ConditionState => {
-  if (observed.sharding === undefined || own.reason !== 'Serving') return own
-  const health = observed.sharding.list?.health ?? healthOf()
-  const message = describeHealth(health).join('; ')
-  if (health.state === 'unknown') return { status: 'Unknown', reason: 'HealthUnknown', message }
-  if (health.state !== 'outage') return health.state === 'healthy' ? own : { ...own, message }
-  return { status: 'False', reason: 'SlotsUnavailable', message }
 }
 
 /** Returns `status.shards`, which is absent with one shard. `own` is the rest of shard 0's new status. */

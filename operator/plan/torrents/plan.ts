@@ -3,8 +3,7 @@
 
 import type { DatasetSpec } from '@skep/wire/agent/datasets.ts'
 import { formatCount } from '@skep/wire/format.ts'
-import type { Torrent, TorrentStatus } from '../../api/types.ts'
-import { formatRfc3339 } from '../../api/units.ts'
+import { conditionState, nextCondition, type Torrent, type TorrentStatus } from '../../api/types.ts'
 import { type AgentView, fetchIdOf, type Publication, planPublication } from './publisher.ts'
 import { findSourceError, revisionOf } from './source.ts'
 
@@ -67,8 +66,7 @@ export function planTorrent(view: TorrentView): TorrentPlan {
         ? { reason: 'Distributed', message: `version ${infoHash} is complete on ${counts}` }
         : explainNotReady(publication, isPublished, selected.length, failures, counts)),
   )
-  const [previous] = before.conditions ?? []
-  const conditionStatus = isReady ? 'True' : 'False'
+  const ready = conditionState(isReady ? 'True' : 'False', state.reason, state.message)
   const status = {
     ...publication,
     observedGeneration: metadata.generation,
@@ -79,17 +77,7 @@ export function planTorrent(view: TorrentView): TorrentPlan {
     failedNodes: failures.length,
     progress: `${Math.floor(100 * progress)}%`,
     failures: listed.length === 0 ? undefined : listed,
-    conditions: [
-      {
-        type: 'Ready',
-        status: conditionStatus,
-        reason: state.reason,
-        message: state.message,
-        observedGeneration: metadata.generation,
-        lastTransitionTime:
-          previous?.status === conditionStatus ? previous.lastTransitionTime : formatRfc3339(nowMs),
-      },
-    ],
+    conditions: [nextCondition(torrent, 'Ready', ready, nowMs)],
   }
   const commands = agents.flatMap(
     (agent) => commandFor(torrent, agent, publication, readyNodes > 0, blocker) ?? [],

@@ -2,7 +2,14 @@
 // replicas that fit on no node, and volumes that cannot be bound. Each installs its own release.
 
 import assert from 'node:assert/strict'
-import { CLUSTER_NAME, findCondition, getClusterStatus, type Scenario, waitFor } from './context.ts'
+import {
+  CLUSTER_NAME,
+  findCondition,
+  getClusterStatus,
+  type Scenario,
+  scaledTimeout,
+  waitFor,
+} from './context.ts'
 import { checkNodeReadiness } from './faults.ts'
 import { deleteNamespaces, Release } from './helm.ts'
 
@@ -51,6 +58,15 @@ async function expectConditions(release: Release, event: string, patterns: RegEx
 const RECONCILED = [/Ready=True/, /Progressing=False Reconciled/]
 const HEALTHY = [...RECONCILED, /Degraded=False/, /FaultTolerant/]
 
+/** Returns patterns for conditions that all report this many unavailable slots. */
+const outage = (slots: string, problem: string): RegExp[] =>
+  ['Ready=False', 'Degraded=True', 'QuorumAtRisk=True'].map(
+    (condition, i) =>
+      new RegExp(
+        `${condition} QuorumLost: outage: ${slots} of 1,024 slots are unavailable; ${i === 1 ? '' : problem}`,
+      ),
+  )
+
 /** Returns the UID and the node of each scheduled replica pod, by name. */
 async function scheduledPodsOf({ context, namespace }: Release) {
   const pods = await context.target.api.list('pods', namespace, REPLICA_LABEL)
@@ -83,9 +99,9 @@ async function loseNode(release: Release): Promise<void> {
   const node = lab.nodes.find((one) => one !== operator!.spec!.nodeName)!
   await lab.changeNodeState('kill', node)
   try {
-    const risk = new RegExp(`NoFaultTolerance: .* on ${node} unreachable`)
-    const patterns = [/Ready=True Serving/, new RegExp(`Degraded=True .* on ${node}`), risk]
-    await expectConditions(release, `${node} is lost`, patterns)
+    const patterns = [/Ready=True Serving/, new RegExp(`Degraded=True .* on ${node}`), /NoFaultTolerance/]
+    const bothShards = /NoFaultTolerance: .*shard 0: not serving.*shard 1: not serving/
+    await expectConditions(release, `${node} is lost`, [...patterns, bothShards])
     await expectConditions(release, `${node} is lost, in shard 1`, patterns, SHARD_NAME)
   } finally {
     await lab.changeNodeState('start', node)
@@ -115,26 +131,44 @@ export const outagesScenario = scenarioWithRelease(
       const { leader, members } = await statusOf(release, SHARD_NAME)
       return [leader!, ...members!.map(({ name }) => name).filter((name) => name !== leader)]
     }
-    const oneLost = [/Ready=True/, /Degraded=True \w+: shard 1/, /NoFaultTolerance: shard 1/]
+    const oneLost = [/Ready=True/, /Degraded=True \w+: shard 1/, /NoFaultTolerance: .*shard 1: not serving/]
     await stopPods(release, [
       ['the leader of shard 1 is lost', (await leaderAndFollowers()).slice(0, 1), oneLost],
     ])
     const [leader, follower, other] = await leaderAndFollowers()
-    const quorumLost = /Degraded=True QuorumLost: shard 1/
     const shard0 = [0, 1, 2].map((i) => `${CLUSTER_NAME}-${i}`)
     await stopPods(release, [
       ['a follower of shard 1 is lost', [follower!], oneLost],
-      ['the quorum of shard 1 is lost', [other!], [quorumLost, /QuorumAtRisk=True QuorumLost: shard 1/]],
-      ['shard 1 is lost', [leader!], [/Degraded=True QuorumLost: shard 1: 0 of 3/]],
-      ['everything is lost', shard0, [/Ready=False/, /Degraded=True QuorumLost: 0 of 3/]],
+      ['the quorum of shard 1 is lost', [other!], outage('512', 'shard 1: no quorum without')],
+      ['shard 1 is lost', [leader!], outage('512', 'shard 1: no replica responds')],
+      ['everything is lost', shard0, outage('1,024', 'shard 0: no replica responds')],
     ])
+    await stopPods(release, [['shard 0 is lost', shard0, outage('512', 'shard 0: no replica responds')]])
     await loseNode(release)
   },
 )
 
+async function drainOneNodeButNotTwo(release: Release): Promise<void> {
+  const { nodes } = release.context.target.lab!
+  const drain = (node: string, seconds: number) =>
+    release.kubectl([
+      'drain',
+      node,
+      `--pod-selector=${REPLICA_LABEL}`,
+      '--delete-emptydir-data',
+      `--timeout=${seconds}s`,
+    ])
+  try {
+    await drain(nodes[0]!, scaledTimeout(30))
+    await assert.rejects(drain(nodes[1]!, 3), /disruption budget/)
+  } finally {
+    await release.kubectl(['uncordon', ...nodes])
+  }
+}
+
 export const optionalReplicasScenario = scenarioWithRelease(
   'optional',
-  'two shards are installed and restarted while a learner of each fits on no node',
+  'two shards are installed and restarted, and a node is drained, while a learner of each fits on no node',
   async (release) => {
     await install(release, {
       'cluster.replicas': '4',
@@ -148,6 +182,7 @@ export const optionalReplicasScenario = scenarioWithRelease(
     await expectConditions(release, 'the configuration is changed', patterns)
     const after = await scheduledPodsOf(release)
     assert.equal([...after].filter(([name, { uid }]) => uid !== before.get(name)?.uid).length, 6)
+    await drainOneNodeButNotTwo(release)
   },
 )
 
@@ -168,9 +203,28 @@ async function correctClassByRecreating(release: Release): Promise<void> {
   await release.kubectl(['delete', 'tc/again', 'pvc/data-again-0'])
 }
 
+async function correctClassOfBackup(release: Release): Promise<void> {
+  const apply = (className: string) => {
+    const spec = { clusterName: CLUSTER_NAME, storage: { className, size: '256Mi' } }
+    const backup = { apiVersion: 'skep.dev/v1alpha1', kind: 'TrackerBackup', metadata: { name: 'b' }, spec }
+    return release.kubectl(['apply', '-f', '-'], JSON.stringify(backup))
+  }
+  for (const [className, pattern] of [
+    ['standart', /"standart" not found/],
+    ['standard', /was saved/],
+  ] as const) {
+    await apply(className)
+    await waitFor(`the backup reports ${pattern}`, 90, async () => {
+      const message = await release.field('trackerbackup/b', '.status.conditions[0].message')
+      return pattern.test(message) ? undefined : message
+    })
+  }
+  await release.kubectl(['delete', 'trackerbackup/b', 'pvc/b-backup'])
+}
+
 export const storageScenario = scenarioWithRelease(
   'storage',
-  'a mistyped StorageClass is corrected before bootstrap, by recreation, in a scale-up and for a new shard',
+  'a mistyped StorageClass is corrected before bootstrap, by recreation, for a backup, in a scale-up and for a new shard',
   async (release) => {
     await install(release, {
       'cluster.storage.className': 'standart',
@@ -181,6 +235,7 @@ export const storageScenario = scenarioWithRelease(
     await release.upgrade('cluster.storage.className=standard,cluster.storage.size=256Mi')
     assert.equal(await release.field('pvc/data-skep-0', '.spec.resources.requests.storage'), '256Mi')
     await correctClassByRecreating(release)
+    await correctClassOfBackup(release)
     const firstUids = () =>
       Promise.all(['pod/skep-0', 'pvc/data-skep-0'].map((one) => release.field(one, '.metadata.uid')))
     const before = await firstUids()

@@ -1,0 +1,74 @@
+// Translates the health of the deployment (`healthOf`) into what the conditions report. The rules for outages
+// and fault tolerance are all in that function; this file only chooses its input.
+
+import { describeHealth, healthOf, type ReplicaState, SLOT_COUNT } from '@skep/wire/tracker/health.ts'
+import { shardNumberOf } from '../api/labels.ts'
+import { type ConditionState, conditionState, type TrackerClusterStatus } from '../api/types.ts'
+import { type PlannerView, podAndNodeOf } from './view.ts'
+
+export type ClusterHealth = ReturnType<typeof clusterHealthOf>
+
+/** `own` has the current members and voters of this cluster. They are used only if it has no leader. */
+export const clusterHealthOf = (v: PlannerView, own: TrackerClusterStatus) => {
+  const health = v.observed.sharding?.list?.health ?? observedHealthOf(v, own)
+  const [sentence, ...problems] = describeHealth(health)
+  // The sentence describes all shards, which only shard 0 sees.
+  const summary = shardNumberOf(v.observed.trackerCluster) === 0 ? `${sentence}; ` : ''
+  // A cluster without pods has no names to list.
+  const message = summary + problems.join('; ').replace(' ()', '')
+  /** Returns a True condition if one of the problems is of these kinds. */
+  const report = (kinds: RegExp, reason: string): ConditionState | null =>
+    health.problems.some(({ kind }) => kinds.test(kind)) ? conditionState('True', reason, message) : null
+  const fullDisk = report(/disk/, 'DiskWriteFailed')
+  return {
+    /** The start of `message`. */
+    summary,
+    /** Describes the problems. It is empty if there are none. */
+    message: health.state === 'healthy' ? '' : message,
+    outage:
+      health.state === 'outage'
+        ? (report(/unreachable|no_quorum/, 'QuorumLost') ?? report(/no_leader/, 'NoLeader') ?? fullDisk)
+        : null,
+    /** A problem that no restart of a pod explains. */
+    fault: fullDisk ?? report(/config_behind/, 'ConfigBehind'),
+    risk: report(/not_fault_tolerant/, 'NoFaultTolerance'),
+  }
+}
+
+/**
+ * Returns the health as the operator sees it, for a cluster without a list of shards: it has one shard, is
+ * not shard 0, or has no leader to ask.
+ */
+const observedHealthOf = (v: PlannerView, own: TrackerClusterStatus) => {
+  const others = (v.observed.sharding?.shards ?? []).map(({ id, cluster }) => ({
+    id,
+    slots: v.status.shards?.find((shard) => shard.id === id)?.slots ?? 0,
+    replicas: votersInStatus(cluster.status),
+  }))
+  const members = v.raftMembers.map((m) => ({
+    name: m.podOrdinal === null ? m.name : podAndNodeOf(v, m.podOrdinal),
+    voter: m.isVoter,
+    reachable: m.isReachableFromLeader,
+    serving: m.isReachableFromLeader && v.pods.get(m.podOrdinal!)?.isReady === true,
+    diskFailing: m.isDiskFailing || v.reports.get(m.podOrdinal!)?.isDiskFull === true,
+  }))
+  const slots = others.reduce((rest, shard) => rest - shard.slots, SLOT_COUNT)
+  return healthOf([{ slots, replicas: v.leader === null ? votersInStatus(own) : members }, ...others])
+}
+
+/**
+ * Returns the voters among the members. A status does not say whether an unreachable replica votes, so those
+ * with the lowest ordinals count as the missing voters.
+ */
+const votersInStatus = ({ members = [], voters }: TrackerClusterStatus = {}): ReplicaState[] =>
+  members
+    .filter(({ role }) => role !== 'Learner')
+    .map(({ name, node, role, ready }) => ({
+      name: node ? `${name} on ${node}` : name,
+      voter: true,
+      // A replica stays ready only with a quorum, even if the operator cannot reach that quorum.
+      reachable: members.some((m) => m.ready) || /Leader|Voter/.test(role),
+      serving: ready,
+    }))
+    .sort((a, b) => Number(b.reachable) - Number(a.reachable))
+    .slice(0, voters || undefined)
