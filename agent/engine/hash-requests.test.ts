@@ -79,11 +79,7 @@ for (const version of ['v2', 'hybrid'] as const)
     run.addPeerCandidates('manual', seeders)
     await complete.promise
     assert(readFileSync(pathOf('leecher/file')).equals(data))
-    // The leecher may ask either seeder for block hashes. Those from the malicious one fail the Merkle proof.
-    assert(
-      eventKinds.includes('block-hashes') || eventKinds.includes('bad-hashes'),
-      'block hashes were requested',
-    )
+    assert(eventKinds.includes('block-hashes'), 'block hashes were received')
     assert.equal(run.torrent.anomalyCounts.banned, 1)
   })
 

@@ -17,8 +17,8 @@ const MAX_PENDING_HASH_REQUESTS = 64
 const MAX_REQUESTS_PER_PEER = 8
 /** A hash request that has no response after this time is sent again, possibly to another peer. */
 const REQUEST_TIMEOUT_MS = 10_000
-/** Interval at which `hash reject` responses are forgotten, since the peer may have the hashes by then. */
-const FORGET_REJECTS_INTERVAL_MS = 30_000
+/** Interval at which a peer is asked again for hashes that it did not deliver. It may have them by then. */
+const ASK_AGAIN_INTERVAL_MS = 30_000
 /** A peer's hash requests are ignored while more than this many bytes wait to be sent to it. */
 const MAX_PEER_SEND_BUFFER_BYTES = 1024 * 1024
 
@@ -42,7 +42,7 @@ export type HashExchangeCallbacks = {
   readLeafHashes(piece: number): Promise<Uint8Array | null>
 }
 
-type PendingRequest = { readonly peer: PeerNumber; readonly sentAtMs: number }
+type PendingRequest = { readonly peer: PeerNumber; readonly sentAtMs: number; isWithoutProof?: true }
 
 export class HashExchange {
   private readonly infoHashV2: Uint8Array
@@ -51,7 +51,7 @@ export class HashExchange {
   private readonly callbacks: HashExchangeCallbacks
   /** Outstanding hash requests, keyed by pieces root, layer and index. */
   private readonly pendingRequests = new Map<string, PendingRequest>()
-  private rejectedRequestKeys = new Set<string>()
+  private answeredRequestKeys = new Set<string>()
   private readonly corruptPiecesByRequestKey = new Map<
     string,
     { readonly piece: number; readonly request: HashRequest }
@@ -59,7 +59,7 @@ export class HashExchange {
   private leafHashReadQueue: Promise<void> = Promise.resolve()
   private queuedLeafHashReadCount = 0
   private readonly leafReadCountByPeer = new WeakMap<PeerConnection, number>()
-  private rejectsLastClearedAtMs = 0
+  private answersClearedAtMs = 0
 
   constructor(
     infoHashV2: Uint8Array,
@@ -76,9 +76,9 @@ export class HashExchange {
   /** Drops timed-out hash requests and sends new ones. Call it once per second and when a peer connects. */
   sendDueHashRequests(nowMs: number): void {
     if (this.pieceRoots.hasAllHashes && this.corruptPiecesByRequestKey.size === 0) return
-    if (nowMs > this.rejectsLastClearedAtMs + FORGET_REJECTS_INTERVAL_MS) {
-      this.rejectsLastClearedAtMs = nowMs
-      this.rejectedRequestKeys.clear()
+    if (nowMs > this.answersClearedAtMs + ASK_AGAIN_INTERVAL_MS) {
+      this.answersClearedAtMs = nowMs
+      this.answeredRequestKeys.clear()
     }
     const pendingCountByPeer = new Map<PeerNumber, number>()
     for (const [key, { peer, sentAtMs }] of this.pendingRequests)
@@ -118,7 +118,7 @@ export class HashExchange {
       if (failed.piece === piece) this.corruptPiecesByRequestKey.delete(key)
   }
 
-  /** Returns the least loaded v2 peer that has not rejected the request `key`, or null if there is none. */
+  /** Returns the least loaded v2 peer that has not responded to the request `key`, or null if there is none. */
   private pickLeastLoadedV2Peer(
     key: string,
     pendingCountByPeer: ReadonlyMap<PeerNumber, number>,
@@ -129,7 +129,7 @@ export class HashExchange {
       if (
         count >= fewest ||
         !this.supportsV2(peer.remoteHandshake) ||
-        this.rejectedRequestKeys.has(`${peer.peerNumber} ${key}`)
+        this.answeredRequestKeys.has(`${peer.peerNumber} ${key}`)
       )
         continue
       best = peer
@@ -153,18 +153,28 @@ export class HashExchange {
       return
     }
     const key = hashRequestKey(request)
-    if (this.pendingRequests.get(key)?.peer !== peer.peerNumber) return
-    this.pendingRequests.delete(key)
+    const pending = this.pendingRequests.get(key)
+    if (pending?.peer !== peer.peerNumber) return
     const failed = this.corruptPiecesByRequestKey.get(key)
-    if (kind === MESSAGE.hashReject) this.rejectedRequestKeys.add(`${peer.peerNumber} ${key}`)
-    else if (failed !== undefined) {
-      if (this.pieceRoots.verifyBlockHashes(failed.piece, hashes)) {
-        this.corruptPiecesByRequestKey.delete(key)
-        this.callbacks.onBlockHashes(failed.piece, hashes)
-      } else this.callbacks.onInvalidHashes(peer.peerNumber)
-    } else if (!this.pieceRoots.verifyAndAddHashes(request, hashes))
-      this.callbacks.onInvalidHashes(peer.peerNumber)
-    else if (this.pieceRoots.hasAllHashes) this.callbacks.onAllPieceLayersKnown()
+    if (kind === MESSAGE.hashReject && request.proofLayers > 0 && !pending.isWithoutProof) {
+      // anacrolix serves hashes only without a proof.
+      pending.isWithoutProof = true
+      peer.sendMessageWithPayload(MESSAGE.hashRequest, encodeHashes({ ...request, proofLayers: 0 }))
+      return
+    }
+    this.pendingRequests.delete(key)
+    // If this response does not settle the request, another peer gets it.
+    this.answeredRequestKeys.add(`${peer.peerNumber} ${key}`)
+    if (kind === MESSAGE.hashes && failed === undefined) {
+      if (pending.isWithoutProof) this.pieceRoots.addUnprovenHashes(request, hashes)
+      else if (!this.pieceRoots.verifyAndAddHashes(request, hashes))
+        this.callbacks.onInvalidHashes(peer.peerNumber)
+      if (this.pieceRoots.hasAllHashes) this.callbacks.onAllPieceLayersKnown()
+    } else if (failed !== undefined && this.pieceRoots.verifyBlockHashes(failed.piece, hashes)) {
+      // Wrong block hashes are no reason for a ban: anacrolix sends piece hashes in their place.
+      this.corruptPiecesByRequestKey.delete(key)
+      this.callbacks.onBlockHashes(failed.piece, hashes)
+    }
     this.sendDueHashRequests(nowMs)
   }
 

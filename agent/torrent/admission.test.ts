@@ -3,26 +3,32 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { makeFakeTorrentContents } from '../sim/world.ts'
-import type { PeerNumber, TorrentEffects, TorrentEvent } from './state/events.ts'
+import type { Candidate, PeerNumber, TorrentEffects, TorrentEvent } from './state/events.ts'
 import { newTorrent, type Torrent } from './state/torrent.ts'
 import { step } from './step.ts'
 
 type TestPeer = {
   readonly torrent: Torrent
   readonly closedConnections: PeerNumber[]
+  readonly dialed: Candidate[]
   handleEvent(event: TorrentEvent): void
 }
 
 /** Creates the torrent state of one of the two connected peers. Both peers share `clock`. */
 function newTestPeer(id: number, clock: { nowMs: number }): TestPeer {
   const closedConnections: PeerNumber[] = []
+  const dialed: Candidate[] = []
+  const recorders: Partial<TorrentEffects> = {
+    connect: (candidate) => dialed.push(candidate),
+    disconnect: (peer) => closedConnections.push(peer),
+  }
   const effects = new Proxy({} as TorrentEffects, {
-    get: (_, name) => (name === 'disconnect' ? (peer: PeerNumber) => closedConnections.push(peer) : () => {}),
+    get: (_, name: keyof TorrentEffects) => recorders[name] ?? (() => {}),
   })
   const torrent = newTorrent(makeFakeTorrentContents(4, 65_536), null, () => 0.5, {
     peerId: new Uint8Array(20).fill(id),
   })
-  return { torrent, closedConnections, handleEvent: (event) => step(torrent, event, clock.nowMs, effects) }
+  return { torrent, closedConnections, dialed, handleEvent: (event) => step(torrent, event, clock.nowMs, effects) }
 }
 
 /** Returns which of connections 1 and 2 each side still has after 20 seconds. */
@@ -90,4 +96,29 @@ test('allows at most two connections with the same peer ID, and after a grace pe
   clock.nowMs += 6000
   end.handleEvent({ kind: 'tick' })
   assert.deepEqual([...end.torrent.peers.keys()], [1])
+})
+
+test('backs off from the second address of a peer that keeps both connections, as Transmission 3.00 and 4 do', () => {
+  for (const remoteId of [0, 2]) {
+    const clock = { nowMs: 1000 }
+    const { dialed, torrent, handleEvent } = newTestPeer(1, clock)
+    const same = {
+      incoming: false,
+      peerId: new Uint8Array(20).fill(remoteId),
+      supportsFastExtension: true,
+      supportsExtensionProtocol: true,
+    }
+    const peers = ['10.0.0.2', 'fd00::2'].map((address) => ({ address, port: 6881 }))
+    handleEvent({ kind: 'found', source: 'dht', peers })
+    let peer = 0
+    for (let second = 0; second < 600; second++, clock.nowMs += 1000) {
+      for (const { address, port } of dialed.splice(0)) {
+        handleEvent({ kind: 'connected', peer: ++peer, address, port, ...same })
+        handleEvent({ kind: 'served', peer, blocks: 1, bytes: 16_384 })
+      }
+      handleEvent({ kind: 'tick' })
+    }
+    assert.deepEqual([...torrent.peers.keys()], [1])
+    assert.equal(peer, 8, `connections in ten minutes with peer ID ${remoteId}`)
+  }
 })

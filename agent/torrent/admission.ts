@@ -36,7 +36,8 @@ export function onPeerConnected(t: Torrent, info: PeerInfo, effects: TorrentEffe
     return
   }
   t.peers.set(peer.peerNumber, peer)
-  if (!peer.isIncoming) t.candidates.recordConnected(peer.address, peer.port, peer.peerNumber)
+  if (!peer.isIncoming)
+    t.candidates.recordConnected(peer.address, peer.port, peer.peerNumber, peer.olderDuplicateConnection !== 0)
   effects.sendBitfield(peer.peerNumber)
 }
 
@@ -138,9 +139,9 @@ export function onPeerDisconnected(t: Torrent, peer: Peer, effects: TorrentEffec
   releaseOutstandingRequests(t, peer, null)
   removePeerFromAvailability(t, peer)
   t.candidates.forgetPexStats(peer.peerNumber)
-  const useless = peer.downloadedBytes + peer.uploadedBytes === 0
   const seeder = peer.havePieceCount === t.contents.piecesCount
   const [duplicate] = connectionsWithSamePeerId(t, peer)
+  const useless = duplicate !== undefined || peer.downloadedBytes + peer.uploadedBytes === 0
   if (duplicate?.address === peer.address && (duplicate.port || peer.port) === peer.port) {
     duplicate.port = peer.port
     t.candidates.recordConnected(peer.address, peer.port, duplicate.peerNumber)

@@ -260,13 +260,16 @@ export class CandidatePeerList {
         this.removeEntry(entry)
   }
 
-  /** Records a completed handshake with the peer that listens at this address. */
-  recordConnected(address: string, port: number, peer: PeerNumber): void {
+  /**
+   * Records a completed handshake with the peer that listens at this address. A duplicate connection does
+   * not reset the backoff, or the second address of a dual-stack peer would be dialed every few seconds.
+   */
+  recordConnected(address: string, port: number, peer: PeerNumber, isDuplicate = false): void {
     const entry = this.entriesByEndpoint.get(endpointKey(address, port))
     if (entry === undefined) return
     this.clearDialingState(entry)
     entry.connectedPeerNumber = peer
-    entry.consecutiveFailures = 0
+    if (!isDuplicate) entry.consecutiveFailures = 0
     const pexStats = this.pexStats.get(entry.reportedByPexPeer)
     if (pexStats !== undefined) pexStats.connectedCount++
   }
@@ -277,7 +280,8 @@ export class CandidatePeerList {
   }
 
   /**
-   * Records a disconnect. A peer that transferred no data (`useless`) gets the backoff of an unreachable one.
+   * Records a disconnect. A `useless` connection, which transferred no data or was a duplicate, gets the
+   * backoff of an unreachable address.
    */
   recordDisconnected(peer: ConnectedPeer, seeder: boolean, useless: boolean, nowMs: number): void {
     const { address, port } = peer

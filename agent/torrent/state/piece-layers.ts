@@ -1,5 +1,5 @@
 // The piece layers of a v2 torrent (BEP 52), which give the expected Merkle root of each piece. They come
-// from the .torrent file or, for a magnet link, from peers together with a proof. Rejects hashes that do not
+// from the .torrent file or, for a magnet link, from peers. Rejects hashes that do not
 // lead to the file's root.
 
 import { latin1 } from '../../../lib/wire/bittorrent/bencode.ts'
@@ -30,6 +30,8 @@ type FilePieceLayer = {
   pieceHashes: Uint8Array | null
   /** The first index of each range of 512 piece hashes that must still be requested from peers. */
   readonly missingRangeStarts: Set<number>
+  /** The missing ranges for which `pieceHashes` holds hashes that came without a proof. */
+  readonly unprovenRangeStarts: Set<number>
   /**
    * The tree's layers up to the root. Computed on the first request and cached, because rehashing is
    * expensive.
@@ -147,12 +149,35 @@ export class PieceRoots {
     const verified = verifyProof(request, hashes, this.hash)
     if (verified === null || !bytesEqual(verified.node, layer.root)) return false
     if (!layer.missingRangeStarts.delete(index)) return true
-    layer.pieceHashes ??= new Uint8Array(layer.piecesCount * NODE_BYTES)
-    const count = Math.min(length, layer.piecesCount - index)
-    layer.pieceHashes.set(hashes.subarray(0, count * NODE_BYTES), index * NODE_BYTES)
+    storeRange(layer, index, hashes)
     if (layer.missingRangeStarts.size === 0) this.incompleteLayerCount--
     this.wakeWaiters()
     return true
+  }
+
+  /**
+   * Stores a response that has no proof. Its hashes count as missing until the file's whole piece layer has
+   * arrived and leads to the file's root.
+   */
+  addUnprovenHashes({ piecesRoot, index }: HashRequest, hashes: Uint8Array): void {
+    const layer = this.layerByFileRoot.get(latin1(piecesRoot))
+    if (!layer?.missingRangeStarts.delete(index)) return
+    const { missingRangeStarts, unprovenRangeStarts } = layer
+    // The range moves to the end of the set, so that the other ranges are requested first.
+    missingRangeStarts.add(index)
+    unprovenRangeStarts.add(index)
+    storeRange(layer, index, hashes)
+    if (!missingRangeStarts.isSubsetOf(unprovenRangeStarts)) return
+    unprovenRangeStarts.clear()
+    if (!this.leadsToRoot(layer.pieceHashes!, layer.root)) return
+    missingRangeStarts.clear()
+    this.incompleteLayerCount--
+    this.wakeWaiters()
+  }
+
+  private leadsToRoot(pieceHashes: Uint8Array, root: Uint8Array): boolean {
+    const width = treeWidthFor(pieceHashes.length / NODE_BYTES)
+    return bytesEqual(merkleRoot(pieceHashes, width, this.hash, this.pieceLayerHeight), root)
   }
 
   /**
@@ -266,10 +291,7 @@ export class PieceRoots {
 
   private newLayer(root: Uint8Array, lengthBytes: number, known: Uint8Array | undefined): FilePieceLayer {
     const piecesCount = Math.ceil(lengthBytes / this.contents.pieceLengthBytes)
-    const valid =
-      known !== undefined &&
-      known.length === piecesCount * NODE_BYTES &&
-      bytesEqual(merkleRoot(known, treeWidthFor(piecesCount), this.hash, this.pieceLayerHeight), root)
+    const valid = known?.length === piecesCount * NODE_BYTES && this.leadsToRoot(known, root)
     const missingRangeStarts = new Set<number>()
     if (!valid)
       for (let index = 0; index < piecesCount; index += HASHES_PER_REQUEST) missingRangeStarts.add(index)
@@ -280,6 +302,7 @@ export class PieceRoots {
       piecesCount,
       pieceHashes: valid ? known : null,
       missingRangeStarts,
+      unprovenRangeStarts: new Set(),
       upperTreeLayers: null,
     }
   }
@@ -295,6 +318,13 @@ export class PieceRoots {
         treeHeightFor(treeWidthFor(Math.ceil(lengthBytes / LEAF_BYTES))) - this.pieceLayerHeight - 1,
     }
   }
+}
+
+/** Copies the range of piece hashes that starts at `index`, without the padding and the proof that follow. */
+function storeRange(layer: FilePieceLayer, index: number, hashes: Uint8Array): void {
+  layer.pieceHashes ??= new Uint8Array(layer.piecesCount * NODE_BYTES)
+  const count = Math.min(HASHES_PER_REQUEST, layer.piecesCount - index)
+  layer.pieceHashes.set(hashes.subarray(0, count * NODE_BYTES), index * NODE_BYTES)
 }
 
 const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => a.every((byte, i) => byte === b[i])

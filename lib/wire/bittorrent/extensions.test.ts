@@ -64,12 +64,16 @@ test('metadata messages round-trip, with the piece data after the dictionary', (
   const request = { kind: 'request' as const, part: 0 }
   assert.equal(Buffer.from(encodeMetadata(3, request)).toString('latin1'), '\x03d8:msg_typei0e5:piecei0ee')
   assert.deepEqual(decodeMetadata(encodeMetadata(3, request).subarray(1)), request)
-  assert.equal(
-    decodeMetadata(encode({ msg_type: 1, piece: 0, total_size: 9 })),
-    null,
-    'a data message without a payload',
-  )
   assert.equal(decodeMetadata(encode({ msg_type: 7, piece: 0 })), null, 'an unknown message type')
+})
+
+test('decodes the empty last metadata piece that rTorrent 0.9.8 sends for a multiple of 16 KiB', () => {
+  assert.deepEqual(decodeMetadata(encode({ msg_type: 1, piece: 1, total_size: 32_768 })), {
+    kind: 'data',
+    part: 1,
+    totalBytes: 32_768,
+    bytes: new Uint8Array(),
+  })
 })
 
 test('PEX messages carry both address families and seed flags, and are capped at 50 peers', () => {

@@ -140,7 +140,7 @@ export function decodeMetadata(body: Uint8Array): MetadataMessage | null {
   if (kind === undefined || typeof part !== 'number' || part < 0 || part > 65535) return null
   if (kind !== 'data') return { kind, part }
   const bytes = body.subarray(head[0].length)
-  if (bytes.length === 0 || bytes.length > METADATA_PART_BYTES) return null
+  if (bytes.length > METADATA_PART_BYTES) return null
   return { kind, part, totalBytes: intOrZero(fields.get('total_size'), MAX_METADATA_BYTES), bytes }
 }
 

@@ -31,6 +31,7 @@ type Format = 'v1' | 'v2' | 'hybrid'
 const FORMATS: Readonly<Record<string, readonly Format[]>> = {
   libtorrent: ['v1', 'v2', 'hybrid'],
   'libtorrent-2.0': ['v1', 'v2', 'hybrid'],
+  qbittorrent: ['v1', 'v2', 'hybrid'],
   anacrolix: ['v1', 'v2', 'hybrid'],
   'transmission-4': ['v1', 'hybrid'],
 }
@@ -62,12 +63,9 @@ function transfersOf(client: Client): Transfer[] {
   if (CLOSE_AFTER_METADATA.includes(client.name))
     transfers.push({ ...transfers[0]!, direction: 'to', by: 'magnet', isFirewalled: true })
   if (client.name !== 'anacrolix') return transfers
-  // Its command seeds only v1, and needs a magnet link for a v2-only torrent, also with libtorrent as its
-  // peer.
-  return transfers.filter(
-    ({ format, by, direction }) =>
-      format === 'v1' || (direction === 'to' && (format === 'hybrid' || by === 'magnet')),
-  )
+  // These transfers also fail with libtorrent in the agent's place.
+  const excluded = /^hybrid \w+ from|^v2 file to/
+  return transfers.filter(({ format, by, direction }) => !excluded.test(`${format} ${by} ${direction}`))
 }
 
 function scenarioOf(transfer: Transfer): Scenario {
@@ -99,7 +97,9 @@ async function runTransfer(
   transfer: Transfer,
   ours: 'agent' | 'libtorrent',
 ): Promise<string> {
-  const { client, direction, by, isFirewalled } = transfer
+  const { client, direction, by, format, isFirewalled } = transfer
+  // anacrolix accepts no connection for a v2-only torrent that it has loaded from a .torrent file.
+  const seederDials = isFirewalled ?? (client.name === 'anacrolix' && format === 'v2' && direction === 'from')
   const [whole, target] = [join(fixture.folder, 'whole'), join(fixture.folder, 'arrives')]
   const { torrentPath, magnet, infoHash } = createTorrent(whole, transfer)
   let agent: Agent | undefined
@@ -117,14 +117,14 @@ async function runTransfer(
   if (isFirewalled) filterInput(agentHost, `tcp dport ${PEER_PORT} drop`)
   try {
     // The side that starts second learns of the other from the tracker, and dials.
-    await start(!isFirewalled)
+    await start(!seederDials)
     await until('the first peer announces', TIMEOUT_MS, async () => {
       const counts = await scrape(HUB_IPV4_ADDRESS, UDP_PORT, infoHash)
       // anacrolix announces before it has checked its files, and never announces `completed`.
       const acceptsLeecher = isFirewalled || client.name === 'anacrolix'
       return counts !== undefined && counts.seeders + (acceptsLeecher ? counts.leechers : 0) > 0
     })
-    await start(isFirewalled === true)
+    await start(seederDials)
     const startMs = performance.now()
     await until('the download completes', TIMEOUT_MS, async () => {
       if (agent !== undefined && (await torrentStatus(agent)).state !== 'seeding') return false
