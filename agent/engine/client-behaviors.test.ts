@@ -174,3 +174,26 @@ test('dials its own address only once, which the PEX messages of libtorrent 2.1 
   assert.equal(run.torrent.peers.size, 0)
   assert.equal(candidates.takeNextToDial(Number.MAX_VALUE, false), null)
 })
+
+test('requests no padding, for which anacrolix 1.59 disconnects, but serves it as zeros', async (t) => {
+  const piece = Buffer.concat([DATA], 4 * BLOCK_BYTES)
+  const files = [
+    { path: ['a'], length: DATA.length },
+    { path: ['.pad', '1'], length: piece.length - DATA.length, attr: 'p' },
+    { path: ['b'], length: 1 },
+  ]
+  const pieces = Buffer.concat([hash('sha1', piece), new Uint8Array(20)])
+  const { run, connectPeer } = await startAgent(t, { files, pieces }, { isSeeder: false })
+  const seeder = await connectPeer()
+  seeder.line.sendNumbers(MESSAGE.have, 0)
+  seeder.line.send(MESSAGE.unchoke)
+  assert.deepEqual(await seeder.next(MESSAGE.request), wire.encodeUint32s(0, 0, DATA.length))
+  seeder.line.send(MESSAGE.piece, wire.encodeUint32s(0, 0), DATA)
+  await until('the piece is verified', TIMEOUT_MS, () => run.torrent.verifiedPieceCount === 1)
+  const { line, next } = await connectPeer()
+  line.send(MESSAGE.interested)
+  for (const begin of [0, 3 * BLOCK_BYTES]) {
+    line.sendNumbers(MESSAGE.request, 0, begin, BLOCK_BYTES)
+    assert.ok((await next(MESSAGE.piece)).subarray(8).equals(piece.subarray(begin, begin + BLOCK_BYTES)))
+  }
+})

@@ -2,6 +2,7 @@
 // written piece by piece. Only verified pieces are served to peers. If the disk is full or missing,
 // operations wait and retry.
 
+import { unpaddedPieceBytes } from '../../lib/wire/bittorrent/contents.ts'
 import { LEAF_BYTES } from '../../lib/wire/bittorrent/merkle.ts'
 import { hasBit, setBit } from '../torrent/state/bitfield.ts'
 import { sleepUnlessAborted } from './fs/sleep.ts'
@@ -109,6 +110,7 @@ export class TorrentStore implements MemoryConsumer {
     const { verifier } = found
     this.pieceBuffers = new PieceBuffers(disk.slab, {
       pieceBytes,
+      unpaddedPieceBytes: (piece) => unpaddedPieceBytes(contents, piece),
       read,
       digest: verifier.createDigest,
       write: (piece, begin, views) => this.write(piece * this.pieceLengthBytes + begin, views),

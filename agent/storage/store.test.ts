@@ -6,6 +6,7 @@ import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
+import { OwnershipLedger } from './guard/ledger.ts'
 import { SharedDiskResources } from './io/disk.ts'
 import {
   BLOCK_BYTES,
@@ -55,6 +56,31 @@ for (const [name, lengths, pieceLength, memory] of [
     await store.close()
     await disk.close()
   })
+
+test('verifies a piece without its padding, also if its blocks were received before a restart', async () => {
+  const pieceLength = 8192 * KIB
+  const bytes = new Random(1).bytes(pieceLength + 1)
+  const data = bytes.subarray(0, BLOCK_BYTES + 5)
+  const contents = makeTorrentMetadata([data.length, `~${pieceLength - data.length}`, 1], pieceLength, bytes)
+  const folder = createTempDir()
+  const options = {
+    resumeDataPath: join(createTempDir(), 'resume'),
+    ledger: new OwnershipLedger(contents, null),
+  }
+  const disk = new SharedDiskResources({ bufferMemoryBytes: 1024 * KIB })
+  const events = recordStoreEvents()
+  const first = await openStore(contents, folder, disk, events, options)
+  await deliverBlockToStore(disk, first, 0, BLOCK_BYTES, data.subarray(BLOCK_BYTES))
+  await first.close()
+  const store = await openStore(contents, folder, disk, events, options)
+  await deliverBlockToStore(disk, store, 0, 0, data.subarray(0, BLOCK_BYTES))
+  store.verifyPiece(0)
+  assert.deepEqual(await events.waitForEvent('onPieceHashChecked'), [0, true, null])
+  const lastBlock = await readBlock(disk, store, events, 0, BLOCK_BYTES, BLOCK_BYTES)
+  assert.ok(lastBlock.equals(bytes.subarray(BLOCK_BYTES, 2 * BLOCK_BYTES)))
+  await store.close()
+  await disk.close()
+})
 
 test('does not write a corrupt piece, and its block hashes identify the bad block', async () => {
   const folder = createTempDir()

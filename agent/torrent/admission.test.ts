@@ -28,7 +28,12 @@ function newTestPeer(id: number, clock: { nowMs: number }): TestPeer {
   const torrent = newTorrent(makeFakeTorrentContents(4, 65_536), null, () => 0.5, {
     peerId: new Uint8Array(20).fill(id),
   })
-  return { torrent, closedConnections, dialed, handleEvent: (event) => step(torrent, event, clock.nowMs, effects) }
+  return {
+    torrent,
+    closedConnections,
+    dialed,
+    handleEvent: (event) => step(torrent, event, clock.nowMs, effects),
+  }
 }
 
 /** Returns which of connections 1 and 2 each side still has after 20 seconds. */

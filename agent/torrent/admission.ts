@@ -37,7 +37,12 @@ export function onPeerConnected(t: Torrent, info: PeerInfo, effects: TorrentEffe
   }
   t.peers.set(peer.peerNumber, peer)
   if (!peer.isIncoming)
-    t.candidates.recordConnected(peer.address, peer.port, peer.peerNumber, peer.olderDuplicateConnection !== 0)
+    t.candidates.recordConnected(
+      peer.address,
+      peer.port,
+      peer.peerNumber,
+      peer.olderDuplicateConnection !== 0,
+    )
   effects.sendBitfield(peer.peerNumber)
 }
 

@@ -1,6 +1,7 @@
 // Handles whole pieces: verification results, pieces lost on disk, partial pieces from resume data, and
 // completion of the torrent.
 
+import { unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { dropIfNeitherSideInterested } from './admission.ts'
 import {
   adjustUnstartedPieceCounts,
@@ -90,7 +91,7 @@ export function restorePartialPiece(
   }
   t.picker.markStarted(piece)
   adjustUnstartedPieceCounts(t, piece, -1)
-  const partial = t.inFlightPieces.beginPiece(piece, t.pieceLengthOf(piece), t.nowMs)
+  const partial = t.inFlightPieces.beginPiece(piece, unpaddedPieceBytes(t.contents, piece), t.nowMs)
   partial.markResumedBlocksReceived((block) => (blocks[block >> 3] ?? 0) !== 0 && hasBit(blocks, block))
   t.inFlightPieces.updateRequestableList(partial)
   if (partial.receivedBlockCount === partial.blockCount) effects.verifyPiece(piece, false)

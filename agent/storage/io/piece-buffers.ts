@@ -2,6 +2,7 @@
 // hashed in order, and a piece is written once its hash matches. Large pieces are written as they arrive, so
 // memory use does not depend on the piece length. The torrent core decides which blocks to accept.
 
+import { setImmediate } from 'node:timers/promises'
 import { bitfieldByteLength, hasBit, setBit } from '../../torrent/state/bitfield.ts'
 import { CHUNK_BYTES, type MemorySlab } from '../fs/memory.ts'
 import type { PieceDigest } from './digest.ts'
@@ -15,6 +16,8 @@ const CHUNKS_PER_DISK_OPERATION = 16
 /** Length of a block hash (the size of a SHA-1 digest). */
 const BLOCK_HASH_BYTES = 20
 const NO_CHUNK = -1
+/** Padding is hashed in parts of this size, so that a large piece does not block the event loop. */
+const ZEROS = new Uint8Array(CHUNKS_PER_DISK_OPERATION * CHUNK_BYTES)
 
 /** Block state flag: the block is being received. */
 const BLOCK_FLAG_RECEIVING = 1
@@ -23,6 +26,7 @@ const BLOCK_FLAG_ON_DISK = 4
 
 type PartialPiece = {
   readonly piece: number
+  /** The length without the padding at the piece's end, which is not downloaded. */
   readonly lengthBytes: number
   /** For each chunk of the piece, the index of its memory chunk, or -1 if it has none. */
   readonly slabChunkIndexes: Int32Array
@@ -47,6 +51,7 @@ type PartialPiece = {
  */
 export type PieceBackend = {
   pieceBytes(piece: number): number
+  unpaddedPieceBytes(piece: number): number
   digest(piece: number): PieceDigest
   write(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
   read(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
@@ -166,13 +171,19 @@ export class PieceBuffers {
     await partial.lastQueuedWrite
     const { slabChunkIndexes, digest, hashedChunkCount } = partial
     const { verifyInMemory } = digest
+    const paddingBytes = this.backend.pieceBytes(partial.piece) - partial.lengthBytes
     if (
       verifyInMemory !== null &&
+      paddingBytes === 0 &&
       hashedChunkCount === 0 &&
       slabChunkIndexes.every((_, index) => this.isChunkComplete(partial, index))
     )
       return verifyInMemory(this.blockViews(partial, 0, partial.blockFlags.length))
     await this.hashRemainingChunks(partial)
+    for (let left = paddingBytes; left > 0; left -= ZEROS.length) {
+      digest.update(ZEROS.subarray(0, left))
+      await setImmediate()
+    }
     return digest.matchesExpectedHash()
   }
 
@@ -209,7 +220,9 @@ export class PieceBuffers {
     for (const partial of [...this.partialPieces.values()]) {
       if (writing) await this.writeChunks(partial, 0, partial.slabChunkIndexes.length)
       if (partial.isVerifyingOrDiscarded) continue
-      const blocks = new Uint8Array(bitfieldByteLength(partial.blockFlags.length))
+      const blocks = new Uint8Array(
+        bitfieldByteLength(Math.ceil(this.backend.pieceBytes(partial.piece) / BLOCK_BYTES)),
+      )
       for (const [block, state] of partial.blockFlags.entries())
         if ((state & BLOCK_FLAG_ON_DISK) !== 0) setBit(blocks, block)
       if (blocks.some((byte) => byte !== 0)) found.set(partial.piece, blocks)
@@ -225,7 +238,7 @@ export class PieceBuffers {
   private getOrCreatePartial(piece: number): PartialPiece {
     let partial = this.partialPieces.get(piece)
     if (partial === undefined) {
-      const lengthBytes = this.backend.pieceBytes(piece)
+      const lengthBytes = this.backend.unpaddedPieceBytes(piece)
       partial = {
         piece,
         lengthBytes,
@@ -421,6 +434,9 @@ export class PieceBuffers {
       const chunk = partial.slabChunkIndexes[index]!
       if (chunk === NO_CHUNK || !this.isChunkComplete(partial, index)) continue
       partial.slabChunkIndexes[index] = NO_CHUNK
+      // Peers may request the padding, and must not get what the memory held before.
+      const at = chunk * CHUNK_BYTES
+      this.memorySlab.bytes.fill(0, at + this.chunkBytes(partial, index), at + CHUNK_BYTES)
       this.backend.moveChunkToReadCache(partial.piece, index, chunk)
     }
   }

@@ -1,6 +1,7 @@
 // Block request scheduling. A peer's pipeline is refilled in batches: first from partial pieces, then from
 // new pieces chosen by the picker, and last from blocks that other peers are slow to deliver (endgame.ts).
 
+import { unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentEffects } from '../state/events.ts'
 import { BLOCK_BYTES, type PartialPiece } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
@@ -207,7 +208,7 @@ function requestAllowedFast(t: Torrent, peer: Peer, effects: TorrentEffects): vo
 function startPiece(t: Torrent, peer: Peer, piece: number): PartialPiece {
   t.picker.markStarted(piece)
   adjustUnstartedPieceCounts(t, piece, -1)
-  const partial = t.inFlightPieces.beginPiece(piece, t.pieceLengthOf(piece), t.nowMs)
+  const partial = t.inFlightPieces.beginPiece(piece, unpaddedPieceBytes(t.contents, piece), t.nowMs)
   partial.firstRequestedPeer = peer.peerNumber
   peer.lastStartedPiece = piece
   if (peer.isSuspectedOfCorruption || t.hasHashFailure(piece)) partial.reservedForPeer = peer.peerNumber

@@ -119,6 +119,17 @@ export function pieceBytes(contents: Contents, piece: number): number {
   return Math.min(pieceLengthBytes, offsetBytes + fileLength - from)
 }
 
+/**
+ * Returns the length of a piece without the padding file (BEP 47) that ends it. Only these bytes need to be
+ * downloaded.
+ */
+export function unpaddedPieceBytes(contents: Contents, piece: number): number {
+  const from = piece * contents.pieceLengthBytes
+  const bytes = pieceBytes(contents, piece)
+  const { padding, offsetBytes } = contents.files[fileAt(contents, from + bytes - 1)]!
+  return padding && offsetBytes > from ? offsetBytes - from : bytes
+}
+
 /** Returns the file count and total size, excluding padding files. */
 export function sizeOf({ files }: Contents): { readonly filesCount: number; readonly sizeBytes: number } {
   const dataFiles = files.filter(({ padding }) => !padding)

@@ -63,9 +63,8 @@ function transfersOf(client: Client): Transfer[] {
   if (CLOSE_AFTER_METADATA.includes(client.name))
     transfers.push({ ...transfers[0]!, direction: 'to', by: 'magnet', isFirewalled: true })
   if (client.name !== 'anacrolix') return transfers
-  // These transfers also fail with libtorrent in the agent's place.
-  const excluded = /^hybrid \w+ from|^v2 file to/
-  return transfers.filter(({ format, by, direction }) => !excluded.test(`${format} ${by} ${direction}`))
+  // Its command does not reliably download a v2-only torrent, also with libtorrent in the agent's place.
+  return transfers.filter(({ format, direction }) => format !== 'v2' || direction === 'from')
 }
 
 function scenarioOf(transfer: Transfer): Scenario {
