@@ -58,7 +58,7 @@ function fetchPieceLayer(piecesCount: number, scripts: readonly ScriptedPeer[]) 
   }
   exchange.sendDueHashRequests(0)
   respond()
-  if (roots.hasAllHashes) assert.deepEqual(roots.asPieceLayers(), seeder.asPieceLayers())
+  if (roots.hasAllHashes) assert.equal(Buffer.compare(roots.asPieceLayers().get(latin1(root))!, layer), 0)
   return { roots, events, exchange, respond }
 }
 

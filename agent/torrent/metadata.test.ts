@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { makeFakeTorrentContents } from '../sim/world.ts'
 import { handleMetadataEvent, MetadataDownloadState, type MetadataEffects } from './metadata.ts'
 import { transferPeers } from './metadata-handoff.ts'
 import type { Candidate, PeerNumber, TorrentEffects } from './state/events.ts'
@@ -170,19 +170,7 @@ test('keeps rTorrent 0.9.8 as a peer when it sends an empty last part', () => {
   assert.deepEqual([disconnected, state.candidates.isBanned('10.0.0.1')], [[], false])
 })
 
-const contents: Contents = {
-  infoHashV1: new Uint8Array(20),
-  infoHashV2: null,
-  name: 'n',
-  private: false,
-  folder: false,
-  files: [],
-  lengthBytes: 20 * METADATA_PART_BYTES,
-  pieceLengthBytes: METADATA_PART_BYTES,
-  piecesCount: 20,
-  pieceHashes: null,
-  infoBytes: new Uint8Array(),
-}
+const contents = makeFakeTorrentContents(20, METADATA_PART_BYTES)
 
 test('peers stay connected and keep their state when a magnet link gets its metadata', () => {
   const { state, handleEvent, run } = simulateMetadataDownload([honestPeer, honestPeer, honestPeer])
