@@ -74,6 +74,14 @@ test('does not ban anacrolix 1.59, which responds to a request for block hashes 
   assert.deepEqual(events, ['known'])
 })
 
+test('does not ban a peer whose block hashes arrive after the piece was downloaded again', () => {
+  const { events, exchange, respond } = fetchPieceLayer(2, [anacrolix])
+  exchange.requestLeafHashesOfBadPiece(0, 0)
+  exchange.onPieceVerified(0)
+  respond()
+  assert.deepEqual(events, ['known'])
+})
+
 test('does not use wrong hashes that come without a proof, and asks the next peer', () => {
   const { roots } = fetchPieceLayer(1300, [liar])
   assert.deepEqual([roots.expectedRootOf(0), roots.expectedRootOf(1299)], [null, null])

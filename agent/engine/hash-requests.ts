@@ -42,7 +42,14 @@ export type HashExchangeCallbacks = {
   readLeafHashes(piece: number): Promise<Uint8Array | null>
 }
 
-type PendingRequest = { readonly peer: PeerNumber; readonly sentAtMs: number; isWithoutProof?: true }
+type PendingRequest = {
+  readonly peer: PeerNumber
+  readonly sentAtMs: number
+  /** False for the leaf hashes of a corrupt piece. */
+  readonly isForPieceLayer: boolean
+  /** True once the peer has rejected the request, and it was sent again without proof layers. */
+  isWithoutProof?: true
+}
 
 export class HashExchange {
   private readonly infoHashV2: Uint8Array
@@ -94,7 +101,8 @@ export class HashExchange {
       const peer = this.pickLeastLoadedV2Peer(key, pendingCountByPeer)
       if (peer === null) continue
       pendingCountByPeer.set(peer.peerNumber, 1 + (pendingCountByPeer.get(peer.peerNumber) ?? 0))
-      this.pendingRequests.set(key, { peer: peer.peerNumber, sentAtMs: nowMs })
+      const isForPieceLayer = !this.corruptPiecesByRequestKey.has(key)
+      this.pendingRequests.set(key, { peer: peer.peerNumber, sentAtMs: nowMs, isForPieceLayer })
       peer.sendMessageWithPayload(MESSAGE.hashRequest, encodeHashes(request))
     }
   }
@@ -118,7 +126,7 @@ export class HashExchange {
       if (failed.piece === piece) this.corruptPiecesByRequestKey.delete(key)
   }
 
-  /** Returns the least loaded v2 peer that has not responded to the request `key`, or null if there is none. */
+  /** Returns the least loaded v2 peer that has not responded to the request `key`, or null. */
   private pickLeastLoadedV2Peer(
     key: string,
     pendingCountByPeer: ReadonlyMap<PeerNumber, number>,
@@ -165,7 +173,7 @@ export class HashExchange {
     this.pendingRequests.delete(key)
     // If this response does not settle the request, another peer gets it.
     this.answeredRequestKeys.add(`${peer.peerNumber} ${key}`)
-    if (kind === MESSAGE.hashes && failed === undefined) {
+    if (kind === MESSAGE.hashes && pending.isForPieceLayer) {
       if (pending.isWithoutProof) this.pieceRoots.addUnprovenHashes(request, hashes)
       else if (!this.pieceRoots.verifyAndAddHashes(request, hashes))
         this.callbacks.onInvalidHashes(peer.peerNumber)

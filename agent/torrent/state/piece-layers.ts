@@ -1,6 +1,6 @@
 // The piece layers of a v2 torrent (BEP 52), which give the expected Merkle root of each piece. They come
-// from the .torrent file or, for a magnet link, from peers. Rejects hashes that do not
-// lead to the file's root.
+// from the .torrent file or, for a magnet link, from peers. Rejects hashes that do not lead to the file's
+// root.
 
 import { latin1 } from '../../../lib/wire/bittorrent/bencode.ts'
 import { type Contents, fileAt, type Hash } from '../../../lib/wire/bittorrent/contents.ts'
