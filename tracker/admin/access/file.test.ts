@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
+import { hash } from 'node:crypto'
 import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -246,14 +247,28 @@ test('parses info_hashes as hex, base32 or magnet links and rejects other text',
     assert.equal(readInfoHash(invalid), null, invalid)
 })
 
-test('lists the first 10 invalid lines and counts the rest', () => {
-  const read = parseAccessList('x\n'.repeat(1000))
+test('lists the first 10 invalid lines and counts the rest', async () => {
+  const read = await parseAccessList('x\n'.repeat(1000))
   assert.ok(!read.ok && read.errors.length === 11 && read.errors[10] === 'and 990 more')
 })
 
-test('accepts CRLF line endings and a file without entries', () => {
-  const read = parseAccessList(`${HASH_A}\r\n${HASH_B}\r\n`)
+test('accepts CRLF line endings and a file without entries', async () => {
+  const read = await parseAccessList(`# mine\r\n${HASH_A} # first\r\n${HASH_B}\r\n`)
   assert.ok(read.ok && read.entries.entryCount === 2)
-  const empty = parseAccessList('# nothing\n')
+  const empty = await parseAccessList('# nothing\n')
   assert.ok(empty.ok && empty.entries.entryCount === 0)
+})
+
+test('lets the event loop run while it parses a long list, which it sorts and deduplicates', async () => {
+  const hashes = Array.from({ length: 20_000 }, (_, i) => hash('sha1', String(i % 19_000)))
+  let turns = 0
+  let timer = setImmediate(function count() {
+    turns++
+    timer = setImmediate(count)
+  })
+  const read = await parseAccessList(hashes.join('\n'))
+  clearImmediate(timer)
+  assert.ok(read.ok && turns > 100, `${turns} turns`)
+  assert.equal(read.entries.packedEntries.toHex(), [...new Set(hashes)].sort().join(''))
+  assert.equal(read.entries.sha256Hex, hash('sha256', read.entries.packedEntries))
 })

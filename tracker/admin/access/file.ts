@@ -80,7 +80,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
       return reportError(found.error)
     }
     await watchTarget()
-    const read = parseListFile(found.text, options.activeEntryCount(), options.entryType)
+    const read = await parseListFile(found.text, options.activeEntryCount(), options.entryType)
     if (!read.ok) return reportError(read.errors.join('; '))
     reportError('')
     const { entries } = read
@@ -188,8 +188,12 @@ type CommittedDigestLocation = Pick<AccessFileOptions, 'digestPath' | 'clusterId
  * Parses an access list file. `entries` is the size of the active list. A zero-byte file is rejected unless
  * the active list is empty too.
  */
-export function parseListFile(text: string, entries: number, entryType: ListEntryType): ListParseResult {
-  if (text !== '' || entries === 0) return parseAccessList(text, entryType)
+export async function parseListFile(
+  text: string,
+  entries: number,
+  entryType: ListEntryType,
+): Promise<ListParseResult> {
+  if (text !== '' || entries === 0) return await parseAccessList(text, entryType)
   // A zero-byte file is most likely about to be rewritten, or the disk is full.
   const reason = `the file is empty, but the active list has ${formatCount(entries, 'entry', 'entries')}; to clear the list, write a single # to the file`
   return { ok: false, errors: [reason] }

@@ -3,6 +3,7 @@
 // drop an entry.
 
 import { createHash } from 'node:crypto'
+import { runInSteps } from '@skep/runtime/steps.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 
@@ -10,6 +11,7 @@ export { readInfoHash }
 
 /** Maximum number of invalid lines that are reported individually. The rest are only counted. */
 const MAX_REPORTED_ERRORS = 10
+const LINES_PER_STEP = 4096
 
 export type AccessListEntries = {
   /** The entries, 20 bytes each, sorted and deduplicated. */
@@ -44,32 +46,44 @@ export const NETWORK_ENTRY_TYPE: ListEntryType = {
   descriptionForErrors: 'a network such as 192.0.2.0/24',
 }
 
-export function parseAccessList(text: string, entryType = INFO_HASH_ENTRY_TYPE): ListParseResult {
-  const found = new Set<string>()
+/** Parses a list without blocking the thread for long, which would delay HTTP announces. */
+export const parseAccessList = (text: string, entryType?: ListEntryType): Promise<ListParseResult> =>
+  runInSteps(accessListParser(text, entryType))
+
+/** Parses a list, and yields after each short step. */
+export function* accessListParser(
+  text: string,
+  entryType = INFO_HASH_ENTRY_TYPE,
+): Generator<void, ListParseResult> {
+  // The entries are grouped by their first byte, so that each group can be sorted in its own step.
+  const groups = Array.from({ length: 256 }, (): string[] => [])
   const errors: string[] = []
-  let invalidLines = 0
-  text.split('\n').forEach((line, index) => {
-    const entry = line.replace(/#.*$/, '').trim()
-    if (entry === '') return
-    const hash = entryType.parseToHex(entry)
-    if (hash !== null) found.add(hash)
+  let [lineNumber, invalidLines] = [0, 0]
+  for (const [, content] of text.matchAll(/([^#\n]*)[^\n]*\n?/g)) {
+    if (++lineNumber % LINES_PER_STEP === 0) yield
+    const entry = content!.trim()
+    if (entry === '') continue
+    const hex = entryType.parseToHex(entry)
+    if (hex !== null) groups[Number.parseInt(hex.slice(0, 2), 16)]!.push(hex)
     else if (++invalidLines <= MAX_REPORTED_ERRORS)
-      errors.push(`line ${index + 1}: ${quoteTruncated(entry)} is not ${entryType.descriptionForErrors}`)
-  })
+      errors.push(`line ${lineNumber}: ${quoteTruncated(entry)} is not ${entryType.descriptionForErrors}`)
+  }
   if (invalidLines > MAX_REPORTED_ERRORS) errors.push(`and ${invalidLines - MAX_REPORTED_ERRORS} more`)
-  return invalidLines > 0 ? { ok: false, errors } : { ok: true, entries: buildAccessList([...found]) }
+  if (invalidLines > 0) return { ok: false, errors }
+  const [parts, sha256] = [[] as Buffer[], createHash('sha256')]
+  for (const group of groups.filter(({ length }) => length > 0)) {
+    parts.push(packEntries(group))
+    sha256.update(parts.at(-1)!)
+    yield
+  }
+  const packedEntries = Buffer.concat(parts)
+  const entryCount = packedEntries.length / 20
+  return { ok: true, entries: { packedEntries, entryCount, sha256Hex: sha256.digest('hex') } }
 }
 
-/** Builds a sorted, deduplicated list from entries of 40 hex digits each. */
-export function buildAccessList(hex: readonly string[]): AccessListEntries {
-  const sorted = [...new Set(hex)].sort()
-  const packedEntries = Buffer.from(sorted.join(''), 'hex')
-  return {
-    packedEntries,
-    entryCount: sorted.length,
-    sha256Hex: createHash('sha256').update(packedEntries).digest('hex'),
-  }
-}
+/** Sorts, deduplicates and concatenates entries of 40 hex digits each. */
+export const packEntries = (hex: readonly string[]): Buffer =>
+  Buffer.from([...new Set(hex)].sort().join(''), 'hex')
 
 const quoteTruncated = (text: string): string =>
   JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text)

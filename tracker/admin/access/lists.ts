@@ -48,7 +48,7 @@ type StartupListFile = {
   readonly listId: AccessOrNetworkList
   readonly entryType: ListEntryType
   readonly flagName: string
-  readonly fileText: string
+  readonly isEmptyFile: boolean
   readonly parsedEntries: AccessListEntries
 }
 
@@ -124,16 +124,32 @@ async function readStartupListFile(
       : [`--${listName}-list`, INFO_HASH_ENTRY_TYPE]
   const found = await new SettledFile(path, MAX_LIST_FILE_BYTES).readWhenSettled(signal)
   if (found.kind === 'stopped' || found.kind === 'unchanged')
-    return { path, listName, listId, entryType, flagName, fileText: '', parsedEntries: EMPTY_ACCESS_LIST }
+    return {
+      path,
+      listName,
+      listId,
+      entryType,
+      flagName,
+      isEmptyFile: true,
+      parsedEntries: EMPTY_ACCESS_LIST,
+    }
   if (found.kind === 'error')
     throw new ExitError(
       `${flagName} ${path}: ${found.error}. ${UNREADABLE_LIST_HINT}`,
       found.isTransient ? TEMPORARY : USAGE,
     )
-  const read = parseListFile(found.text, 0, entryType)
+  const read = await parseListFile(found.text, 0, entryType)
   if (!read.ok)
     throw new UsageError(`${flagName} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`)
-  return { path, listName, listId, entryType, flagName, fileText: found.text, parsedEntries: read.entries }
+  return {
+    path,
+    listName,
+    listId,
+    entryType,
+    flagName,
+    isEmptyFile: found.text === '',
+    parsedEntries: read.entries,
+  }
 }
 
 const EMPTY_ACCESS_LIST: AccessListEntries = {
@@ -167,7 +183,7 @@ async function commitList(
  * out.
  */
 async function commitStartupList(
-  { path, listId, entryType, flagName, fileText, parsedEntries }: StartupListFile,
+  { path, listId, entryType, flagName, isEmptyFile, parsedEntries }: StartupListFile,
   digestLocation: { readonly clusterId: string; readonly digestPath: string },
   changes: ClusterStateEditor,
   replica: ReplicaHandle,
@@ -175,8 +191,8 @@ async function commitStartupList(
   log: Logger,
 ): Promise<void> {
   if ((await readCommittedDigest(digestLocation)) === parsedEntries.sha256Hex) return
-  const read = parseListFile(fileText, changes.accessListSummary(listId).entries, entryType)
-  if (!read.ok)
+  const read = await parseListFile('', changes.accessListSummary(listId).entries, entryType)
+  if (isEmptyFile && !read.ok)
     throw new UsageError(`${flagName} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`)
   const until = performance.now() + LEADER_COMMIT_WAIT_MS
   while (!signal.aborted) {

@@ -1,7 +1,7 @@
 // Reads the cluster's settings and access lists, and changes them through the Raft log, one change at a time.
 // Rejects out-of-range settings and list updates with a stale revision.
 
-import { setImmediate } from 'node:timers/promises'
+import { runInSteps } from '@skep/runtime/steps.ts'
 import { accessListChangeEntry, deniedNetworksChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -197,12 +197,8 @@ const inSteps = (operation: access.AccessOperation, hashes: Int32Array) =>
   )
 
 /** Compares a list with `hashes` without blocking the thread for long. */
-async function compareAccessList(store: Store, list: access.AccessList, hashes: Int32Array) {
-  for (const comparison = access.compareAccessList(store, list, hashes); ; await setImmediate()) {
-    const step = comparison.next()
-    if (step.done) return step.value
-  }
-}
+const compareAccessList = (store: Store, list: access.AccessList, hashes: Int32Array) =>
+  runInSteps(access.compareAccessList(store, list, hashes))
 
 /** Checks that this many entries fit into the allow and deny lists of every shard. */
 function checkAccessCapacity(store: Store, count: number): AdminChangeResult {

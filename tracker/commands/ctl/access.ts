@@ -15,10 +15,10 @@ import {
   type GetAccessResponse,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
-  buildAccessList,
   INFO_HASH_ENTRY_TYPE,
   type ListEntryType,
   NETWORK_ENTRY_TYPE,
+  packEntries,
   parseAccessList,
 } from '../../admin/access/info-hash-list.ts'
 import { protoJson } from './format.ts'
@@ -96,7 +96,7 @@ async function runAccessListCommand(
   const entryType = list === AccessList.NETWORKS ? NETWORK_ENTRY_TYPE : INFO_HASH_ENTRY_TYPE
   const hashes =
     action === 'replace'
-      ? readEntriesFromFileArg(args, entryType)
+      ? await readEntriesFromFileArg(args, entryType)
       : action === 'off'
         ? new Uint8Array(0)
         : parseEntryArgs(action, args, entryType)
@@ -133,10 +133,13 @@ function parseEntryArgs(action: string, args: readonly string[], entryType: List
       )
     return hash
   })
-  return buildAccessList(hex).packedEntries
+  return packEntries(hex)
 }
 
-function readEntriesFromFileArg(args: readonly string[], entryType: ListEntryType): Uint8Array {
+async function readEntriesFromFileArg(
+  args: readonly string[],
+  entryType: ListEntryType,
+): Promise<Uint8Array> {
   const [path, ...more] = args
   if (path === undefined || more.length > 0)
     throw new UsageError('access ... replace needs one file, or - for standard input')
@@ -146,7 +149,7 @@ function readEntriesFromFileArg(args: readonly string[], entryType: ListEntryTyp
   } catch (cause) {
     throw new UsageError(`${path}: ${describeFileError(cause)}`, { cause })
   }
-  const read = parseAccessList(text, entryType)
+  const read = await parseAccessList(text, entryType)
   if (!read.ok) throw new UsageError(`${path}: ${read.errors.join('; ')}. Nothing was changed.`)
   return read.entries.packedEntries
 }

@@ -5,7 +5,7 @@ import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { mergeLayers } from '@skep/runtime/options/layers.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { parseAccessList } from '@skep/tracker/admin/access/info-hash-list.ts'
+import { accessListParser } from '@skep/tracker/admin/access/info-hash-list.ts'
 import { OPTION_TABLE } from '@skep/tracker/config/table.ts'
 import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/announce/query.ts'
 import {
@@ -251,7 +251,7 @@ export function parserTargets(): FuzzTarget[] {
     defineTarget('access lists', (random, keep) => {
       const text = mutateText(random, validInputGenerators.list(random), MAX_TEXT_LENGTH)
       keep(text)
-      parseAccessList(text)
+      Array.from(accessListParser(text))
     }),
   ].concat(peersFileTarget())
 }
