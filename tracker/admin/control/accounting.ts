@@ -49,14 +49,14 @@ export function readOwnTransfers(store: Store, cursor: string, limit: number): F
   const feed = new TransferFeed(store)
   const cluster = clusterIdOf(store).slice(0, 8)
   if (cluster === '') throw new ConnectError('the replica is loading a snapshot; try again', Code.Unavailable)
-  const { lossCount, oldestSequence } = feed
+  const { lossNumber, oldestSequence } = feed
   const formatCursor = (sequence: number, checksum = 0): string =>
-    `${cluster}${lossCount === 0 ? '' : lossCount.toString(16)}-${sequence.toString(16)}-${checksum.toString(16)}`
+    `${cluster}${lossNumber === 0 ? '' : lossNumber.toString(16)}-${sequence.toString(16)}-${checksum.toString(16)}`
   const startCursor = cursor || formatCursor(oldestSequence)
   const { losses, from, hasOtherShards } = parseCursor(feed, cluster, startCursor)
   // This replica has not yet applied what the cursor has seen.
-  if (losses > lossCount || hasOtherShards) return { transfers: [], startCursor }
-  if (losses < lossCount)
+  if (losses > lossNumber || hasOtherShards) return { transfers: [], startCursor }
+  if (losses < lossNumber)
     return {
       transfers: [],
       startCursor: formatCursor(Math.min(from, feed.lengthAtLastLoss)),
@@ -90,7 +90,7 @@ function parseCursor(feed: TransferFeed, cluster: string, cursor: string) {
         'Keep your sums, and read the feed without a cursor: it repeats no bytes of the old cluster',
       Code.FailedPrecondition,
     )
-  const [previous] = checksum === 0 || losses !== feed.lossCount ? [] : feed.read(from - 1, 1)
+  const [previous] = checksum === 0 || losses !== feed.lossNumber ? [] : feed.read(from - 1, 1)
   if (previous !== undefined && previous.checksum !== checksum)
     throw new ConnectError(
       `the cursor ${cursor} names a transfer that this feed does not have; check that it is stored correctly, and that no data directory was rolled back`,

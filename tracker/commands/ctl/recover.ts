@@ -11,7 +11,7 @@ import { FAILURE, IO, OK } from '@skep/runtime/exit-codes.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { recoverAsSoleMember } from '../../replica/membership/recover.ts'
 import { returnFilesToOwnerAtExit } from '../../replica-thread/data-dir.ts'
-import { shardEntry } from '../../swarm/slots/commands.ts'
+import { recoveryEntry } from '../../swarm/slots/commands.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
@@ -48,7 +48,7 @@ async function runRecover({ config, options, json, print, printResult }: CtlCont
         await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES }),
         force,
         MAX_CLUSTER_VERSION,
-        shardEntry({ action: 'new epoch', epoch: randomInt(2 ** 31) }),
+        recoveryEntry(randomInt(2 ** 31), Date.now()),
       )
       printResult(report, report.messages)
       if (report.error !== null) return FAILURE

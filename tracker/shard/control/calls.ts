@@ -33,6 +33,8 @@ export type Gossip = Registration & {
   readonly report: RoutingReport | null
   readonly config: ConfigReport
   readonly isMigrating: boolean
+  /** The migration whose slots the shard is importing. */
+  readonly incoming: Pick<Migration, 'fromSerial' | 'attempt'> | null
   /** Why the shard cannot import slots now, or ''. */
   readonly importBlocker: string
 }

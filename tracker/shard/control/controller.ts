@@ -77,7 +77,9 @@ export class ShardController {
       if (routes.localShard === CONFIG_SHARD) this.tick()
       return { result: configReportOf(host.table) }
     }
-    if (host.leaderTerm() === 0) return { leaderAddress: host.leaderAddress() }
+    // Without a lease, a leader may have been deposed, or may not have applied all changes yet.
+    const isStale = call.method === 'newest config' && !host.servingState.canServeReads(host.nowMs())
+    if (host.leaderTerm() === 0 || isStale) return { leaderAddress: host.leaderAddress() }
     try {
       return { result: await this.handleLeaderCall(call, payload) }
     } catch (error) {

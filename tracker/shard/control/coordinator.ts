@@ -49,13 +49,13 @@ export class Coordinator {
         : gossip.report !== null
     )
       return
-    const { hybridRecords, accessRecords } = configReportOf(host.table)
+    const { hybridRecords, accessRecords, epoch } = configReportOf(host.table)
     if (!isKnown && (gossip.hybridCapacity < hybridRecords || gossip.accessCapacity < accessRecords))
       throw new ShardRequestError(
         'full',
         `shard ${gossip.id} has no room for the hybrid torrents or the access lists of shard 0; give it more --memory`,
       )
-    await this.changeTopology((topology) => plan.withRegistration(topology, gossip))
+    await this.changeTopology((topology) => plan.withRegistration(topology, gossip, epoch))
     if (!isKnown) host.log('note', `shard ${gossip.id} registered`)
   }
 
@@ -83,6 +83,12 @@ export class Coordinator {
     // A shard that was unreachable during a forced removal may have released slots to the removed shard.
     const removed = plan.shardsInPhase(node.routes.topology()!, 'removed')
     if (removed.some((id) => node.routes.owners().includes(id))) await this.reassignLostSlots([])
+    // A migration can outlast the cancellation of its plan, or shard 0's record of the plan.
+    const owning = plan
+      .shardsInPhase(node.routes.topology()!, 'standby')
+      .filter((id) => node.routes.owners().includes(id))
+    if (owning.length > 0)
+      await this.changeTopology((topology) => plan.withShards(topology, owning, { phase: 'active' }))
     const isChanging = node.routes.shards().some(({ phase }) => phase === 'draining' || phase === 'retiring')
     if (!isChanging && node.routes.topology()?.plan.length === 0) return
     await this.changeTopology((topology) => {
@@ -233,10 +239,12 @@ export class Coordinator {
 
   private firstTopology(): Topology {
     const own = this.node.ownGossip()
+    const { hashing } = this.node.host.table.store
     const empty = {
       deploymentId: own.clusterId,
       version: 0,
-      ringKey: this.node.host.randomKey(),
+      // The key is derived from the table's, so a recovery that loses this topology keeps the ring.
+      ringKey: [0, 1, 2, 3].map((i) => hashing.hashInfoHash(new Int32Array(5).fill(i), 0)),
       shards: [],
       plan: [],
       pauseReason: '',

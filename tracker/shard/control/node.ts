@@ -7,12 +7,12 @@ import type { TableWriter } from '../../swarm/peers/table.ts'
 import { importBlocker } from '../../swarm/slots/applier.ts'
 import { type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
 import { configReportOf } from '../../swarm/slots/config.ts'
-import { SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
-import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { findShard } from '../../swarm/slots/ring/topology.ts'
+import { CONFIG_SHARD, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { findShard, supersedes } from '../../swarm/slots/ring/topology.ts'
 import type { SharedReplicaState } from '../../threads/state.ts'
 import { type Gossip, type RoutingReport, type SendCall, ShardCaller } from './calls.ts'
-import { ShardRequestError } from './plan.ts'
+import { reconciled, ShardRequestError } from './plan.ts'
 
 export type ShardHost = {
   readonly table: TableWriter
@@ -22,7 +22,7 @@ export type ShardHost = {
   readonly joinAddresses: readonly string[]
   /** Requests per second for one torrent at which its shard should get a read replica. */
   readonly hotTorrentRate: number
-  readonly servingState: Pick<SharedReplicaState, 'setConfigLeaseUntil'>
+  readonly servingState: Pick<SharedReplicaState, 'setConfigLeaseUntil' | 'canServeReads'>
   /** Returns the Raft term if this replica is the leader, otherwise 0. */
   leaderTerm(): number
   /** Returns the replica address of this shard's leader, or '' if it is unknown. */
@@ -94,6 +94,7 @@ export class ShardNode extends ShardCaller {
       report: this.routingReport(),
       config: configReportOf(host.table),
       isMigrating: incoming !== null || outgoing !== null,
+      incoming: incoming && { fromSerial: incoming.fromSerial, attempt: incoming.attempt },
       importBlocker: importBlocker(routes, 0, []),
     }
   }
@@ -108,7 +109,7 @@ export class ShardNode extends ShardCaller {
   /** Commits another shard's report if it contains anything new. */
   async mergeGossip(gossip: Gossip): Promise<void> {
     const { report } = gossip
-    const { topology, incoming } = this.routes.state()
+    const { topology, incoming, lastAttempt } = this.routes.state()
     if (report === null) return
     if (topology !== null && topology.deploymentId !== report.topology.deploymentId)
       throw new ShardRequestError(
@@ -118,14 +119,20 @@ export class ShardNode extends ShardCaller {
     const known = this.routes.slotWords()
     const slots: number[] = []
     for (let slot = 0; slot < SLOT_COUNT; slot++)
-      if (report.slotWords[slot]! >> EPOCH_SHIFT > known[slot]! >> EPOCH_SHIFT)
-        slots.push(slot, report.slotWords[slot]!)
+      if (report.slotWords[slot]! > known[slot]!) slots.push(slot, report.slotWords[slot]!)
     const isFromSource =
       findShard(report.topology, gossip.id)?.clusterId === gossip.clusterId &&
       findShard(report.topology, gossip.id)?.serial === incoming?.fromSerial
     const { sharedTimeMs } = report
+    const isFromTarget = gossip.incoming?.fromSerial === findShard(topology, this.routes.localShard)?.serial
+    const ownAttempt = (isFromTarget && gossip.incoming?.attempt) || 0
+    const offered =
+      topology && this.routes.localShard === CONFIG_SHARD
+        ? reconciled(topology, report.topology)
+        : report.topology
     const news = {
-      ...(report.topology.version > (topology?.version ?? 0) && { topology: report.topology }),
+      ...(ownAttempt > lastAttempt && { lastAttempt: ownAttempt }),
+      ...(supersedes(offered, topology) && { topology: offered }),
       ...(isFromSource &&
         incoming &&
         report.finishedAttempt >= incoming.attempt && {

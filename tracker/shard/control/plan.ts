@@ -3,10 +3,13 @@
 import { ALL_SLOTS, CONFIG_SHARD, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import {
   findShard,
+  generationOf,
   type PlannedMove,
   pendingMoves,
   type ShardInfo,
   type ShardPhase,
+  shardsUnknownTo,
+  supersedes,
   type Topology,
 } from '../../swarm/slots/ring/topology.ts'
 import { MAX_FILL_AFTER_MIGRATION, type TableUsage, USAGE_NAMES } from '../../swarm/slots/slot-data.ts'
@@ -61,8 +64,11 @@ export type Registration = Pick<
   'id' | 'clusterId' | 'addresses' | 'hybridCapacity' | 'accessCapacity'
 >
 
-/** Records a new shard as `standby`, or the current addresses of a known one. */
-export function withRegistration(topology: Topology, shard: Registration): Topology {
+/**
+ * Records a new shard as `standby`, or the current addresses of a known one. `epoch` is that of shard 0's
+ * configuration.
+ */
+export function withRegistration(topology: Topology, shard: Registration, epoch = 0): Topology {
   const { id, clusterId, addresses, hybridCapacity, accessCapacity } = shard
   const known = findShard(topology, id)
   if (known?.clusterId === clusterId)
@@ -73,12 +79,16 @@ export function withRegistration(topology: Topology, shard: Registration): Topol
       `shard ${id} is already the cluster ${known.clusterId}. Join that cluster with --join, choose another --shard, ` +
         `or run skep ctl shards remove ${id} --force if its data is lost`,
     )
-  const serial = Math.max(-1, ...topology.shards.map((each) => each.serial)) + 1
+  // A recovery may have lost registrations, so the next one skips their serials. The epoch is random.
+  const step =
+    id === CONFIG_SHARD || epoch === (topology.registrationEpoch ?? 0) ? 1 : MAX_SHARDS + (epoch & 63)
+  const serial = Math.max(-1, ...topology.shards.map((each) => each.serial)) + step
   const phase = id === CONFIG_SHARD ? 'active' : 'standby'
   const added: ShardInfo = {
     id,
     clusterId,
     serial,
+    generation: known ? generationOf(known) + 1 : 0,
     phase,
     addresses,
     readReplicas: 0,
@@ -86,8 +96,31 @@ export function withRegistration(topology: Topology, shard: Registration): Topol
     accessCapacity,
   }
   return {
-    ...topology,
-    shards: [...topology.shards.filter((each) => each !== known), added].sort((a, b) => a.id - b.id),
+    ...withShardsReplaced(topology, [added]),
+    ...(id !== CONFIG_SHARD && { registrationEpoch: epoch }),
+  }
+}
+
+const withShardsReplaced = (topology: Topology, shards: readonly ShardInfo[]): Topology => ({
+  ...topology,
+  shards: [...topology.shards.filter(({ id }) => !shards.some((each) => each.id === id)), ...shards].sort(
+    (a, b) => a.id - b.id,
+  ),
+})
+
+/**
+ * Returns shard 0's topology once it has seen that of another shard. After a recovery of shard 0, each may
+ * have changes that the other lacks. The result then has the shards of both, and supersedes both.
+ */
+export function reconciled(own: Topology, other: Topology): Topology {
+  const [newer, older] = own.version > other.version ? [own, other] : [other, own]
+  if (supersedes(newer, older) || JSON.stringify(own) === JSON.stringify(other)) return newer
+  const united = withShardsReplaced(newer, shardsUnknownTo(newer, older))
+  return {
+    ...united,
+    version: newer.version + 1,
+    plan: newer.plan.filter(({ to }) => findShard(united, to)!.phase === 'active'),
+    lostShardCount: Math.max(own.lostShardCount ?? 0, other.lostShardCount ?? 0),
   }
 }
 

@@ -1,7 +1,8 @@
 // Planted bugs that the shard simulator must find. Each replaces one production method for the length of a
 // run.
 
-import type { Gossip } from '../../shard/control/calls.ts'
+import { type Gossip, ShardCaller } from '../../shard/control/calls.ts'
+import { Coordinator } from '../../shard/control/coordinator.ts'
 import { ShardNode } from '../../shard/control/node.ts'
 import { Accounting } from '../../swarm/accounting/accounting.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
@@ -11,6 +12,7 @@ import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ShardApplier } from '../../swarm/slots/applier.ts'
 import type { ShardCommand } from '../../swarm/slots/commands.ts'
 import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { SharedReplicaState } from '../../threads/state.ts'
 
 /** Plants a bug and returns the function that removes it. */
 type Canary = () => () => void
@@ -88,6 +90,44 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
         return report && { ...report, finishedAttempt: this.routes.state().lastAttempt }
       },
   ),
+  'slots-stay-with-a-removed-shard': replace(
+    Coordinator.prototype,
+    'changeTopology',
+    (change) =>
+      function (this: Coordinator, nextTopology: unknown) {
+        return Reflect.apply(change, this, [nextTopology, []])
+      },
+  ),
+  'recovered-source-forgets-its-attempts': rewriteCommands((command) =>
+    command.action === 'merge' ? { ...command, lastAttempt: 0 } : command,
+  ),
+  'recovered-shard-0-keeps-its-epoch': rewriteCommands((command) =>
+    command.action === 'new epoch' ? { ...command, epoch: 0 } : command,
+  ),
+  'diverged-topologies-are-not-united': replace(
+    ShardNode.prototype,
+    'commit',
+    (commit) =>
+      function (this: ShardNode, command: ShardCommand, payload?: Int32Array) {
+        // Shard 0 drops the topologies that it derives from two others.
+        const isDerived = command.action === 'merge' && command.topology?.lostShardCount === 0
+        return Reflect.apply(commit, this, [
+          isDerived ? { ...command, topology: undefined } : command,
+          payload,
+        ])
+      },
+  ),
+  'config-lease-never-ends': replace(SharedReplicaState.prototype, 'hasConfigLease', () => () => true),
+  'change-is-acknowledged-before-its-copy': replace(
+    ShardCaller.prototype,
+    'callReplica',
+    (call) =>
+      async function (this: ShardCaller, ...args: Parameters<ShardCaller['callReplica']>) {
+        const response = await Reflect.apply(call, this, args)
+        return args[2] === 'config' ? { result: { ...response.result, version: Infinity } } : response
+      },
+  ),
+  'feed-hides-a-loss': replace(TransferFeed.prototype, 'recordLoss', () => () => {}),
   'sessions-stay-behind': replace(SessionLedger.prototype, 'exportSessions', () => () => null),
   'accounts-are-not-purged': replace(Accounting.prototype, 'deleteAccounts', () => () => {}),
   'hybrids-are-not-copied': replace(HybridPairs.prototype, 'replacePage', () => () => {}),

@@ -7,6 +7,7 @@ import { configProgressOf } from '../../swarm/slots/config.ts'
 import { ALL_SLOTS, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { tableChecksum } from '../../swarm/snapshot/snapshot.ts'
+import { DENY_LIST, infoHashesOf, listedRecords } from '../../swarm/table/access.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { SimDeployment, SimReplica, SimShard } from './deployment.ts'
@@ -18,7 +19,7 @@ function currentLearners({ shards }: SimDeployment): SimReplica[] {
   return shards.filter(({ clusterId }) => current.includes(clusterId)).map(({ learner }) => learner)
 }
 
-/** Holds at all times: no other shard's log lets it serve a slot that `changed` serves. */
+/** Holds until a shard loses data: no other shard's log lets it serve a slot that `changed` serves. */
 export function checkSingleOwner({ shards }: SimDeployment, changed: SimShard): void {
   const { routes } = changed.learner
   for (const { learner } of shards)
@@ -32,26 +33,59 @@ export function checkSingleOwner({ shards }: SimDeployment, changed: SimShard): 
         assert.fail(`two shards serve slot ${slot}`)
 }
 
+/** Holds always: a shard that has registered stays in the deployment, unless it is one of `removable`. */
+export function checkNoShardIsExpelled(deployment: SimDeployment, removable: ReadonlySet<SimShard>): void {
+  const current = currentLearners(deployment)
+  for (const shard of deployment.shards) {
+    const { learner } = shard
+    if (shard.isLost || removable.has(shard) || learner.routes.topology() === null) continue
+    assert.ok(current.includes(learner), `shard ${shard.id} was removed without a request`)
+  }
+}
+
 const owns = (routes: ShardRoutes, slot: number): boolean => routes.ownerOf(slot) === routes.localShard
 
-/** True once the plan is done, and all shards agree on the routing table and the configuration. */
-export function hasSettled(deployment: SimDeployment): boolean {
+export const hasSettled = (deployment: SimDeployment): boolean => unsettledReason(deployment) === null
+
+/** Returns what the deployment must still achieve by itself, even after a shard has lost data, or null. */
+export function unsettledReason(deployment: SimDeployment): string | null {
   const { routes: first, store } = deployment.shards[0]!.learner
   const [topology, slotWords] = [first.topology(), first.slotWords()]
+  const learners = currentLearners(deployment)
+  if (topology === null || learners.some(({ shard }) => shard.isLost)) return 'the list of shards is wrong'
+  for (const { learner, replicas, isLost, id } of deployment.shards) {
+    if (isLost || replicas.every((replica) => replica.isCutFromOtherShards)) continue
+    const { topology: own, isRemoved } = learner.routes.state()
+    if (own !== null && isRemoved === learners.includes(learner))
+      return `shard ${id} and shard 0 disagree about its removal`
+  }
+  if (new Set(topology.shards.map(({ serial }) => serial)).size < topology.shards.length)
+    return 'two shards have the same serial'
+  for (const { routes, shard } of learners) {
+    const { outgoing, incoming, purgeCursor } = routes.state()
+    if ((outgoing ?? incoming ?? purgeCursor) !== null)
+      return `a migration of shard ${shard.id} is unfinished`
+  }
+  for (const { store: other, shard } of learners)
+    if (JSON.stringify(configProgressOf(other)) !== JSON.stringify(configProgressOf(store)))
+      return `shard ${shard.id} lacks the configuration of shard 0`
+  for (const slot of ALL_SLOTS) {
+    const owners = learners.filter(({ routes }) => routes.serves(slot)).length
+    if (owners !== 1) return `slot ${slot} has ${owners} owners`
+  }
   if (
-    topology?.plan.length !== 0 ||
+    topology.plan.length > 0 ||
     topology.shards.some(({ phase }) => ['draining', 'retiring'].includes(phase))
   )
-    return false
-  return currentLearners(deployment).every((learner) => {
-    const state = learner.routes.state()
-    return (
-      state.topology?.version === topology.version &&
-      (state.outgoing ?? state.incoming ?? state.purgeCursor) === null &&
-      JSON.stringify(configProgressOf(learner.store)) === JSON.stringify(configProgressOf(store)) &&
-      learner.routes.slotWords().every((word, slot) => word === slotWords[slot])
-    )
-  })
+    return 'the plan is unfinished'
+  if (topology.shards.some(({ id, phase }) => phase === 'standby' && first.owners().includes(id)))
+    return 'a standby shard has slots'
+  const differing = learners.find(
+    ({ routes }) =>
+      JSON.stringify(routes.topology()) !== JSON.stringify(topology) ||
+      routes.slotWords().some((word, slot) => word !== slotWords[slot]),
+  )
+  return differing ? `the routing table of shard ${differing.shard.id} differs` : null
 }
 
 /** Holds once the deployment has settled. `active` lists the shards that should share the slots. */
@@ -78,6 +112,8 @@ export async function checkSettledState(
   const { replicas, learner } = deployment.random.pick(learners).shard
   const voter = replicas[deployment.random.below(2)]!
   assert.equal(tableChecksum(voter.store), tableChecksum(learner.store), 'the replicas of a shard differ')
+  checkRing(learners, workload)
+  if (deployment.hasLostData) return await checkFeedAfterLoss(learners, workload)
   checkPeers(learners, workload)
   await checkAccounting(learners, workload)
 }
@@ -85,9 +121,27 @@ export async function checkSettledState(
 const configurationOf = ({ store, applier }: SimReplica) => ({
   settings: store.settings,
   passkeys: listCredentials(store, 'passkey').map(({ name, number }) => `${name} ${number}`),
+  denied: infoHashesOf(store, listedRecords(store, DENY_LIST)),
   hybrids: applier.tableWriter.accounting.hybridPairs.table.count,
   connectionIdKey: store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET],
 })
+
+function checkRing(learners: readonly SimReplica[], { clients }: Workload): void {
+  for (const infoHash of clients.flatMap(({ infoHashes }) => infoHashes)) {
+    const owners = learners.filter(({ routes }) => routes.servesInfoHash(infoHash, 0)).length
+    assert.equal(owners, 1, `a torrent has ${owners} owners`)
+  }
+}
+
+/** Holds even after a shard has lost data: the feed delivers no byte twice, and reports a gap as an error. */
+async function checkFeedAfterLoss(learners: readonly SimReplica[], workload: Workload): Promise<void> {
+  while (await workload.readFeed(learners.at(-1)!));
+  for (const user of USERS) {
+    const [delivered, uploaded] = [workload.bytesInFeed.get(user) ?? 0, workload.uploadedBytesOf(user)]
+    assert.ok(delivered <= uploaded, `the feed delivered bytes of ${user} twice`)
+    assert.ok(delivered === uploaded || workload.feedGaps > 0, `the feed silently lacks bytes of ${user}`)
+  }
+}
 
 function checkPeers(learners: readonly SimReplica[], { clients }: Workload): void {
   const response = new Uint16Array(0)
@@ -118,11 +172,12 @@ async function checkAccounting(learners: readonly SimReplica[], workload: Worklo
     assert.equal(new Set(sessions).size, sessions.length, 'a session is stored twice')
   }
   const reader = learners.at(-1)!
-  while ((await workload.readFeed(reader)) > 0);
+  while (await workload.readFeed(reader));
+  assert.equal(workload.feedGaps, 0, 'the feed reported a gap although no data was lost')
   const totals = await workload.accountingOf(reader).withTotals(listCredentials(reader.store, 'passkey'))
   for (const user of USERS) {
     const clients = workload.clients.filter((client) => client.user === user)
-    const uploaded = clients.reduce((sum, { uploadedBytes }) => sum + uploadedBytes, 0)
+    const uploaded = workload.uploadedBytesOf(user)
     const peers = clients.reduce(
       (sum, { isInSwarm, infoHashes }) => sum + (isInSwarm ? infoHashes.length : 0),
       0,

@@ -13,7 +13,7 @@ import { SMALL_LIMITS } from '../../swarm/accounting/site.case.ts'
 import { clearCredentialIndexes } from '../../swarm/credentials/record-writer.ts'
 import { batchEntry, bootstrapEntry, SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
-import { toWords } from '../../swarm/slots/commands.ts'
+import { recoveryEntry, toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { SnapshotRestorer, takeSnapshot, usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
 import { clearAccessIndex } from '../../swarm/table/access.ts'
@@ -46,7 +46,7 @@ export class SimReplica {
   readonly store: Store
   readonly routes: ShardRoutes
   readonly applier: EntryApplier
-  private readonly servingState = new SharedReplicaState(allocateSharedStateBuffer())
+  readonly servingState = new SharedReplicaState(allocateSharedStateBuffer())
   private pipeline: AnnouncePipeline | null = null
   /** Null while the process is down. */
   controller: ShardController | null = null
@@ -98,6 +98,7 @@ export class SimReplica {
 
   start(): void {
     const { shard } = this
+    if (shard.isLost || !shard.replicas.includes(this)) return
     const { deployment } = shard
     const { clock, random } = deployment
     /** Settles a promise only while this run of the process lasts. */
@@ -114,10 +115,14 @@ export class SimReplica {
       controlAddress: '',
       joinAddresses: deployment.shards[0]?.replicas.map(({ address }) => address) ?? [],
       hotTorrentRate: 1000,
-      servingState: this.servingState,
+      servingState: {
+        setConfigLeaseUntil: (ms) => this.servingState.setConfigLeaseUntil(ms),
+        // A leader's lease ends before another is elected, and begins once it has applied the log.
+        canServeReads: () => shard.leader === this && this.appliedCount >= shard.entryCountAtElection,
+      },
       leaderTerm: () => this.believedTerm,
       leaderAddress: () => shard.leader?.address ?? '',
-      memberAddresses: () => shard.replicas.map(({ address }) => address),
+      memberAddresses: () => shard.replicas.slice(0, shard.memberCount).map(({ address }) => address),
       memberStates: () => [],
       propose: (entry) => whileRunning(shard.propose(this, entry)),
       call: (address, call, payload) => whileRunning(deployment.call(this, address, call, payload)),
@@ -135,10 +140,17 @@ export class SimShard {
   readonly id: number
   readonly clusterId: string
   readonly log: Uint8Array[] = []
-  readonly replicas: SimReplica[]
+  replicas: SimReplica[]
+  /** The replicas that a recovery has replaced. */
+  readonly formerReplicas: SimReplica[] = []
   /** A learner that never fails or lags, so its table is the committed state. */
-  readonly learner: SimReplica
+  learner: SimReplica
   leader: SimReplica | null = null
+  entryCountAtElection = 0
+  isLost = false
+  /** The first replicas are the members. After a recovery, the others must join again. */
+  memberCount = 3
+  recoveries = 0
   private term = 0
 
   constructor(deployment: SimDeployment, id: number) {
@@ -185,7 +197,9 @@ export class SimShard {
       'access list'
     const wasLeader = this.leader === replica
     deployment.onStep(`before ${command}`, this)
-    await deployment.sleep(deployment.random.between(1, 10))
+    const isSlow =
+      deployment.isNetworkFaulty && deployment.random.chance(command === deployment.slowCommand ? 0.6 : 0.01)
+    await deployment.sleep(deployment.random.between(1, isSlow ? 2000 : 10))
     const isLeader = (): boolean => wasLeader && this.leader === replica && this.term === term
     // The entry of a leader that has just failed may have reached a majority.
     if (isLeader() || (wasLeader && this.term === term && deployment.random.chance(0.5))) {
@@ -205,6 +219,7 @@ export class SimShard {
     const candidate = this.replicas[random.below(2)]!
     if (this.leader !== null || !candidate.isConnected || !random.chance(0.6)) return
     this.leader = candidate
+    this.entryCountAtElection = this.log.length
     candidate.believedTerm = ++this.term
   }
 
@@ -219,6 +234,46 @@ export class SimShard {
         leader.appliedCount = this.log.length
       }
       leader.start()
+    })
+  }
+
+  /** Stops all replicas for good. */
+  lose(): void {
+    this.isLost = this.deployment.hasLostData = true
+    this.leader = null
+    this.term++
+    for (const replica of this.replicas) replica.controller = null
+  }
+
+  /**
+   * Does what `skep ctl recover` does on a replica that has only the first `entryCount` entries. It starts
+   * as the only member, and the other two join later.
+   */
+  recover(entryCount: number): void {
+    this.lose()
+    this.isLost = false
+    this.log.length = entryCount
+    this.formerReplicas.push(...this.replicas)
+    this.replicas = this.replicas.map((_, index) => new SimReplica(this, index))
+    this.learner = this.replicas[2]!
+    const { replicas, deployment } = this
+    // A real recovery takes longer than a second, so the Unix time runs faster than the simulated one.
+    this.commit(recoveryEntry(deployment.random.below(2 ** 31), (deployment.clock.now() + 1) * 100_000))
+    this.recoveries++
+    this.memberCount = 1
+    deployment.startReplicas(this)
+    const join = (): void => {
+      if (this.replicas === replicas) replicas[this.memberCount++]!.start()
+    }
+    for (let i = 0; i < 2; i++) deployment.clock.after(deployment.random.between(200, 5000), join)
+  }
+
+  /** Cuts all replicas off from the other shards for a while. */
+  isolate(): void {
+    const { replicas, deployment } = this
+    for (const replica of replicas) replica.isCutFromOtherShards = true
+    deployment.clock.after(deployment.random.between(1000, 8000), () => {
+      for (const replica of replicas) replica.isCutFromOtherShards = false
     })
   }
 
@@ -244,6 +299,10 @@ export class SimDeployment {
   readonly shards: SimShard[] = []
   private readonly replicasByAddress = new Map<string, SimReplica>()
   isNetworkFaulty = true
+  /** The command whose commit often takes so long that the leader gossips meanwhile. */
+  slowCommand = ''
+  /** True after the loss or recovery of a shard. Peers and accounting may then be missing. */
+  hasLostData = false
   onStep: StepListener = () => {}
   onRoutingChange: (shard: SimShard) => void = () => {}
   readonly trace: (line: string) => void
@@ -263,11 +322,13 @@ export class SimDeployment {
   startShard(id: number): SimShard {
     const shard = new SimShard(this, id)
     this.shards.push(shard)
-    for (const replica of shard.replicas) {
-      this.replicasByAddress.set(replica.address, replica)
-      replica.start()
-    }
+    this.startReplicas(shard)
     return shard
+  }
+
+  startReplicas(shard: SimShard): void {
+    for (const replica of shard.replicas) this.replicasByAddress.set(replica.address, replica)
+    for (const replica of shard.replicas.slice(0, shard.memberCount)) replica.start()
   }
 
   /** Runs the simulation until `isDone` returns true or the clock reaches `deadlineMs`. */
@@ -318,14 +379,14 @@ export class SimDeployment {
       )
     transmit(deliver)
     // Only an early duplicate arrives while its migration is still importing.
-    if (call.method === 'commit' && this.isNetworkFaulty && random.chance(0.05))
+    if (call.method === 'commit' && this.isNetworkFaulty && random.chance(0.2))
       for (const delayMs of [2, random.between(1, 2000)])
         clock.after(delayMs, () => to.controller?.handleCall(call, payload).catch(() => {}))
     return promise
   }
 
   releaseTables(): void {
-    for (const { store } of this.shards.flatMap(({ replicas }) => replicas)) {
+    for (const { store } of this.shards.flatMap((shard) => [...shard.replicas, ...shard.formerReplicas])) {
       clearCredentialIndexes(store)
       clearAccessIndex(store)
       for (const [i, bytes] of usedBytesPerBuffer(store).entries())

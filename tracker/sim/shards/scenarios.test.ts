@@ -2,8 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/sim/random.ts'
-import { type AdminRequest, ShardCaller } from '../../shard/control/calls.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import * as credentialEntries from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
@@ -17,96 +15,12 @@ import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { takeSnapshot } from '../../swarm/snapshot/snapshot.ts'
 import { ALLOW_LIST, accessListStatus, isTorrentAllowed } from '../../swarm/table/access.ts'
-import * as change from '../../swarm/table/change.ts'
 import { allocateTableBuffers } from '../../swarm/table/layout.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { hasSettled } from './checkers.ts'
-import { SimDeployment, type SimShard } from './deployment.ts'
-
-class Scenario extends SimDeployment {
-  readonly first = this.startShard(0)
-  readonly logLines: string[]
-
-  constructor(logLines: string[] = []) {
-    super(new Random(1), (line) => logLines.push(line))
-    this.logLines = logLines
-    this.isNetworkFaulty = false
-    this.first.commit(entries.settingsEntry({ passkeys: 'optional' }))
-  }
-
-  get routes(): ShardRoutes {
-    return this.first.learner.routes
-  }
-
-  async until(isDone: () => boolean): Promise<void> {
-    await this.runUntil(isDone, this.clock.now() + 600_000)
-    assert.ok(isDone(), this.logLines.slice(-20).join('\n'))
-  }
-
-  async request(request: AdminRequest) {
-    const caller = new ShardCaller(this.routes, (address, call) => this.call(null, address, call))
-    let isSettled = false
-    const response = caller.callLeader(0, 'admin', request)
-    Promise.allSettled([response]).then(() => (isSettled = true))
-    await this.until(() => isSettled)
-    return (await response).moves
-  }
-
-  async register(id: number): Promise<SimShard> {
-    const shard = this.startShard(id)
-    await this.until(() => shard.learner.routes.unavailableReason === '' && hasSettled(this))
-    return shard
-  }
-
-  async change(request: AdminRequest): Promise<void> {
-    await this.request(request)
-    await this.until(() => hasSettled(this))
-  }
-
-  async add(id: number): Promise<SimShard> {
-    const shard = await this.register(id)
-    await this.change({ action: 'add', shards: [id] })
-    return shard
-  }
-
-  /** Commits a batch to a shard. */
-  commitBatch(shard: SimShard, fill: (writer: entries.BatchWriter) => void): void {
-    const writer = new entries.BatchWriter(1 << 20)
-    writer.beginBatch(1, 1, shard.learner.applier.lastBatch(1).number + 1)
-    fill(writer)
-    shard.commit(entries.batchEntry(0, [writer.bytes()]))
-  }
-
-  /** Adds peers with details to a torrent. Every third is a seeder, and every tenth is also on IPv6. */
-  addPeers(shard: SimShard, infoHash: Int32Array, count: number): void {
-    this.commitBatch(shard, (writer) => {
-      for (let peer = 1; peer <= count; peer++)
-        for (const family of peer % 10 === 0 ? [0, change.IPV6_FLAG] : [0]) {
-          const seeder = peer % 3 === 0 ? change.SEEDER_FLAG | change.COMPLETED_EVENT_FLAG : 0
-          const flags = change.KIND_PUT_PEER | change.HAS_PEER_DETAILS_FLAG | family | seeder
-          const words = Int32Array.of(
-            flags | (6881 << 16),
-            0x20 | (peer << 8),
-            0,
-            0,
-            0,
-            ...infoHash,
-            peer,
-            ...new Array(13).fill(peer),
-          )
-          writer.addChanges(0, { words, at: () => 0 }, 0, 1)
-        }
-    })
-  }
-
-  infoHashIn(shard: number): Int32Array {
-    for (;;) {
-      const infoHash = toWords(this.random.bytes(20))
-      if (this.routes.ownerOf(this.routes.slotOf(infoHash, 0)) === shard) return infoHash
-    }
-  }
-}
+import type { SimShard } from './deployment.ts'
+import { Scenario } from './scenario.case.ts'
 
 test('a swarm that spans chunks moves with its peers, ages, downloads and publication', async () => {
   const scenario = new Scenario()
@@ -272,7 +186,7 @@ test('a lost shard is removed only by force, and a fresh cluster can then take i
   const scenario = new Scenario()
   const lost = await scenario.add(1)
   await assert.rejects(scenario.request({ action: 'remove', shards: [1], force: true }), /shard 1 is running/)
-  for (const replica of lost.replicas) replica.isCutFromOtherShards = true
+  scenario.cut(lost)
   await assert.rejects(
     scenario.request({ action: 'remove', shards: [1], force: false }),
     /cannot reach the leader/,
@@ -280,7 +194,7 @@ test('a lost shard is removed only by force, and a fresh cluster can then take i
   await scenario.change({ action: 'remove', shards: [1], force: true })
   assert.ok(scenario.routes.owners().every((owner) => owner === 0))
   await scenario.add(1)
-  for (const replica of lost.replicas) replica.isCutFromOtherShards = false
+  scenario.cut(lost, false)
   await scenario.until(() => /was removed/.test(lost.learner.routes.unavailableReason))
   assert.ok(scenario.routes.owners().every((_, slot) => !lost.learner.routes.serves(slot)))
 })
@@ -298,14 +212,11 @@ test('a backup of a shard contains neither the ring key nor the routing table', 
 test('slots that reached a lost shard unknown to the coordinator get a new owner after its removal', async () => {
   const scenario = new Scenario()
   const [source, lost] = [await scenario.add(1), await scenario.add(2)]
-  const cut = (shard: SimShard, isCut: boolean): void => {
-    for (const replica of shard.replicas) replica.isCutFromOtherShards = isCut
-  }
   // Both shards are cut off just before shard 1 commits the release of its slots to shard 2.
   const before = scenario.routes.owners()
   scenario.onStep = (step) => {
     if (step !== 'before release' || source.leader?.routes.state().outgoing?.to !== 2) return
-    for (const shard of [source, lost]) cut(shard, true)
+    for (const shard of [source, lost]) scenario.cut(shard)
     scenario.onStep = () => {}
   }
   await scenario.request({ action: 'remove', shards: [1], force: false })
@@ -313,7 +224,7 @@ test('slots that reached a lost shard unknown to the coordinator get a new owner
     source.learner.routes.owners().some((owner, i) => owner === 2 && before[i] === 1),
   )
   await scenario.request({ action: 'remove', shards: [2], force: true })
-  cut(source, false)
+  scenario.cut(source, false)
   await scenario.until(() => findShard(scenario.routes.topology(), 1)!.phase === 'removed')
   await scenario.until(() => scenario.routes.owners().every((_, slot) => scenario.routes.serves(slot)))
 })

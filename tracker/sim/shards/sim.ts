@@ -37,15 +37,24 @@ if (values.canary !== undefined) CANARIES[values.canary]!()
 // Calls fail all the time in a run, and capturing their stack traces would dominate it.
 if (!values.trace) Error.stackTraceLimit = 0
 
-const totals = { failures: 0, migrations: 0, announces: 0, faults: 0 }
+const totals = {
+  failures: 0,
+  migrations: 0,
+  announces: 0,
+  faults: 0,
+  lostShards: 0,
+  recoveries: 0,
+  configChanges: 0,
+}
 const countsByFaultPoint = new Map(FAULT_POINTS.map((point) => [point, 0]))
 for (let seed = first; seed < first + count; seed++) {
-  const { violation, faults, migrations, announces } = await runShardSimulation(
-    seed,
-    values.trace ? console.log : undefined,
-  )
+  const { violation, faults, migrations, announces, lostShards, recoveries, configChanges } =
+    await runShardSimulation(seed, values.trace ? console.log : undefined)
   totals.migrations += migrations
   totals.announces += announces
+  totals.lostShards += lostShards
+  totals.recoveries += recoveries
+  totals.configChanges += configChanges
   totals.faults += faults.length
   for (const point of faults)
     if (countsByFaultPoint.has(point)) countsByFaultPoint.set(point, countsByFaultPoint.get(point)! + 1)
@@ -59,6 +68,8 @@ for (let seed = first; seed < first + count; seed++) {
 const counts = [...countsByFaultPoint.values()]
 console.log(
   `${count} seeds, ${totals.failures} failed, ${cpuSeconds()} CPU-seconds: ${totals.migrations} migrations, ` +
+    `${totals.lostShards} forced removals, ${totals.recoveries} recoveries, ` +
+    `${totals.configChanges} checked changes of the configuration, ` +
     `${totals.announces} acknowledged announces, ${totals.faults} faults. ${counts.filter((n) => n > 0).length} of ${counts.length} ` +
     `combinations of step, victim and fault struck, the rarest ${Math.min(...counts)} times.`,
 )

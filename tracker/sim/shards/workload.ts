@@ -35,7 +35,7 @@ export type Client = {
   uploadedBytes: number
 }
 
-const addPasskeyEntry = (name: string): Uint8Array =>
+export const addPasskeyEntry = (name: string): Uint8Array =>
   addCredentialEntry({
     kind: 'passkey',
     name,
@@ -48,6 +48,8 @@ export class Workload {
   readonly clients: Client[]
   /** The uploaded bytes that the feed has delivered, by user. */
   readonly bytesInFeed = new Map<string, number>()
+  /** The number of errors with which the feed has reported missing transfers. */
+  feedGaps = 0
   acknowledgedAnnounces = 0
   isStopping = false
   private readonly deployment: SimDeployment
@@ -76,6 +78,8 @@ export class Workload {
 
   /** Runs until `isStopping` is set and every announce in progress is acknowledged. */
   async run(): Promise<void> {
+    // Only a reader that has a cursor can be told of a gap.
+    await this.readFeed(this.deployment.shards[0]!.learner)
     await Promise.all([...this.clients.map((client) => this.runClient(client)), this.runSite()])
   }
 
@@ -99,8 +103,25 @@ export class Workload {
     return this.accountingByReplica.get(replica)!
   }
 
-  /** Reads one page of the feed at a replica. Resolves with the number of transfers. */
-  async readFeed(replica: SimReplica): Promise<number> {
+  uploadedBytesOf(user: string): number {
+    return this.clients.reduce((sum, client) => sum + (client.user === user ? client.uploadedBytes : 0), 0)
+  }
+
+  /** Reads one page of the feed at a replica, and resumes after a gap. Resolves with false at its end. */
+  async readFeed(replica: SimReplica): Promise<boolean> {
+    try {
+      return (await this.readFeedPage(replica)) > 0
+    } catch (error) {
+      const cursor = /resume with the cursor (\S*)/.exec((error as Error).message)?.[1]
+      if (cursor === undefined) throw error
+      this.deployment.trace((error as Error).message)
+      this.feedCursor = cursor
+      this.feedGaps++
+      return true
+    }
+  }
+
+  private async readFeedPage(replica: SimReplica): Promise<number> {
     const pageSize = this.deployment.random.pick([3, 1000])
     const { transfers, nextCursor } = await this.accountingOf(replica).readTransfers(
       this.feedCursor,
@@ -197,7 +218,7 @@ export class Workload {
 
 /** Returns a client's announce in the format of the front ends. Every third client uses IPv6. */
 export function changeRecordOf(
-  client: Client,
+  client: Pick<Client, 'number' | 'isSeeder' | 'uploadedBytes'>,
   infoHash: Int32Array,
   event: number,
   passkey: number,

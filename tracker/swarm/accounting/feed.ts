@@ -76,19 +76,22 @@ export class TransferFeed {
     return Math.max(0, this.length - this.capacity)
   }
 
-  /** Number of forced recoveries and forced removals of shards, each of which may have lost records. */
-  get lossCount(): number {
-    return this.store.controlWords[CTRL_FEED_LOSSES_OFFSET]!
+  /** Rises with each forced recovery and forced removal of a shard, which may have lost records. */
+  get lossNumber(): number {
+    return this.store.controlWords[CTRL_FEED_LOSSES_OFFSET]! >>> 0
   }
 
   get lengthAtLastLoss(): number {
     return this.store.controlAsFloat64[CTRL_FEED_LENGTH_AT_LOSS_OFFSET / 2]!
   }
 
-  /** Makes every existing cursor fail once. Replica thread only. */
-  recordLoss(): void {
+  /**
+   * Makes every existing cursor fail once. A recovery passes its Unix time, because it may have discarded
+   * earlier losses, whose numbers are in cursors. Replica thread only.
+   */
+  recordLoss(minNumber = 0): void {
     this.store.controlAsFloat64[CTRL_FEED_LENGTH_AT_LOSS_OFFSET / 2] = this.length
-    this.store.controlWords[CTRL_FEED_LOSSES_OFFSET]!++
+    this.store.controlWords[CTRL_FEED_LOSSES_OFFSET] = Math.max(this.lossNumber + 1, minNumber)
   }
 
   /** Appends a record. `name` has eight words and `infoHash` five. Replica thread only. */

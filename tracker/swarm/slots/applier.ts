@@ -21,7 +21,7 @@ import { applyConfigCommand, startConfigEpoch } from './config.ts'
 import { applyHandOver } from './hand-over.ts'
 import { ALL_SLOTS, CONFIG_SHARD } from './ring/ring.ts'
 import { EPOCH_SHIFT, FROZEN_FLAG, type ShardRoutes } from './ring/routes.ts'
-import { findShard, isCurrentShard, type Migration } from './ring/topology.ts'
+import { findShard, isCurrentShard, type Migration, supersedes } from './ring/topology.ts'
 import { importChunk, purgeRecords } from './slot-data.ts'
 
 const { CTRL_SLOTS_OFFSET, CTRL_SHARD_STATE_OFFSET, CTRL_SHARD_SEQLOCK_OFFSET } = layout
@@ -65,7 +65,7 @@ export class ShardApplier {
     // Only a forced recovery starts an epoch without a shard that is ahead.
     if (command.ahead !== undefined) return
     accounting.ledger.recordRollback()
-    accounting.feed.recordLoss()
+    accounting.feed.recordLoss(command.recoveredAtSeconds)
   }
 
   private merge(news: MergeCommand, slots: Int32Array): void {
@@ -73,7 +73,7 @@ export class ShardApplier {
     const { store, accounting } = this.table
     const state = routes.state()
     const topology =
-      (news.topology?.version ?? 0) > (state.topology?.version ?? 0) ? news.topology! : state.topology
+      news.topology && supersedes(news.topology, state.topology) ? news.topology : state.topology
     const self = findShard(topology, routes.localShard)
     const isMember = self?.clusterId === store.clusterId && self.phase !== 'removed'
     if (!isMember && state.topology === null) return
@@ -89,7 +89,8 @@ export class ShardApplier {
       if (!isMember) for (const slot of ALL_SLOTS) Atomics.or(c, CTRL_SLOTS_OFFSET + slot, FROZEN_FLAG)
       for (let i = 0; isMember && i < slots.length; i += 2) {
         const [slot, word] = [slots[i]!, slots[i + 1]!]
-        if (word >> EPOCH_SHIFT <= c[CTRL_SLOTS_OFFSET + slot]! >> EPOCH_SHIFT) continue
+        // The higher epoch wins. After a recovery, an epoch can have two owners, and the higher one wins.
+        if (word <= (c[CTRL_SLOTS_OFFSET + slot]! & ~FROZEN_FLAG)) continue
         hasLostSlots ||= routes.ownerOf(slot) === routes.localShard
         Atomics.store(c, CTRL_SLOTS_OFFSET + slot, word)
       }
@@ -103,6 +104,7 @@ export class ShardApplier {
         ...state,
         topology,
         isRemoved: !isMember,
+        lastAttempt: Math.max(state.lastAttempt, news.lastAttempt ?? 0),
         incoming: isImportOver ? null : incoming,
         outgoing: isMember ? state.outgoing : null,
         purgeCursor: hasLostSlots || hasLeftovers ? 0 : state.purgeCursor,

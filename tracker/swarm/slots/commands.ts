@@ -17,6 +17,8 @@ export type MergeCommand = {
   readonly topology?: Topology
   /** A migration to this shard whose slots the source has released by now, or never will. */
   readonly finishedImport?: Pick<Migration, 'fromSerial' | 'attempt'>
+  /** An attempt of this shard that another shard is importing. A recovery may have discarded it here. */
+  readonly lastAttempt?: number
   /** Another shard's clock for connection IDs. */
   readonly sharedTimeMs?: number
 }
@@ -61,6 +63,8 @@ export type NewEpochCommand = {
   readonly epoch: number
   /** If set, the command takes effect only if this progress of another shard proves the loss. */
   readonly ahead?: ConfigProgress
+  /** The Unix time of `skep ctl recover`, if that is the cause. */
+  readonly recoveredAtSeconds?: number
 }
 
 /** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
@@ -90,6 +94,10 @@ export const shardEntry = (command: ShardCommand, payload: Int32Array = NO_PAYLO
     jsonEntry(SHARD_ENTRY_KIND, 0, command),
     new Uint8Array(payload.buffer, payload.byteOffset, payload.byteLength),
   ])
+
+/** Returns the entry that `skep ctl recover` appends. `epoch` is a random word, and `nowMs` the Unix time. */
+export const recoveryEntry = (epoch: number, nowMs: number): Uint8Array =>
+  shardEntry({ action: 'new epoch', epoch, recoveredAtSeconds: Math.floor(nowMs / 1000) })
 
 /** Returns an entry's command and a view of its payload. */
 export const decodeShardEntry = (words: Int32Array): [ShardCommand, Int32Array] => [

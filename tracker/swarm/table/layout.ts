@@ -248,7 +248,7 @@ const CTRL_HYBRID_PAIRS_OFFSET = 760
 /** Offset of the cluster time in seconds until which any client may have had a session that was lost. */
 export const CTRL_LOST_SESSIONS_UNTIL_OFFSET = 780
 /**
- * Offset of the number of times that feed lines may have been lost, and of the feed's length (float64) then.
+ * Offset of a number that rises when feed lines may have been lost, and of the feed's length (float64) then.
  */
 export const CTRL_FEED_LOSSES_OFFSET = 781
 export const CTRL_FEED_LENGTH_AT_LOSS_OFFSET = 782

@@ -14,8 +14,10 @@ export type ShardInfo = {
   readonly id: number
   /** The ID of the shard's Raft group. */
   readonly clusterId: string
-  /** Counts the registrations, from 0 for shard 0. It tells apart shards that had the same number. */
+  /** Rises with each registration, from 0 for shard 0. It tells apart shards that had the same number. */
   readonly serial: number
+  /** Is higher than that of the shard that had the number before. If it is absent, the serial stands in. */
+  readonly generation?: number
   readonly phase: ShardPhase
   /** The replica addresses (`host:port`) of its members, including learners. */
   readonly addresses: readonly string[]
@@ -30,7 +32,7 @@ export type ShardInfo = {
 /** Slots that are to move to the shard `to`. A slot that this shard already owns is done. */
 export type PlannedMove = { readonly to: number; readonly slots: readonly number[] }
 
-/** The shards and the plan. Only shard 0 changes it, and the other shards keep the highest version. */
+/** The shards and the plan. Only shard 0 changes it, and the other shards keep the newest (`supersedes`). */
 export type Topology = {
   /** The cluster ID of shard 0. */
   readonly deploymentId: string
@@ -43,6 +45,8 @@ export type Topology = {
   readonly pauseReason: string
   /** Number of shards that were removed by force, without their accounting. */
   readonly lostShardCount?: number
+  /** The epoch of shard 0's configuration at the latest registration. A recovery starts another epoch. */
+  readonly registrationEpoch?: number
 }
 
 /** One attempt to move slots. The source numbers its attempts in ascending order. */
@@ -91,6 +95,23 @@ export const findShard = (topology: Topology | null, id: number): ShardInfo | un
 /** True if the shard with this number is still the one with this serial, and is not removed. */
 export const isCurrentShard = (topology: Topology | null, id: number, serial: number): boolean =>
   findShard(topology, id)?.serial === serial && findShard(topology, id)?.phase !== 'removed'
+
+export const generationOf = ({ generation, serial }: ShardInfo): number => generation ?? serial
+
+/**
+ * Returns the shards of `other` whose registration or removal `topology` lacks. If a recovery let two
+ * clusters register with one number, the earlier one counts, because it is more likely to have data.
+ */
+export const shardsUnknownTo = (topology: Topology, other: Topology): ShardInfo[] =>
+  other.shards.filter((shard) => {
+    const known = findShard(topology, shard.id)
+    if (known?.clusterId === shard.clusterId) return shard.phase === 'removed' && known.phase !== 'removed'
+    return !known || (generationOf(shard) - generationOf(known) || known.serial - shard.serial) > 0
+  })
+
+/** True if a shard replaces `current` with `next`. After a recovery, a higher version is not enough. */
+export const supersedes = (next: Topology, current: Topology | null): boolean =>
+  current === null || (next.version > current.version && shardsUnknownTo(next, current).length === 0)
 
 /** Returns the part of the plan that is not done yet, given the owner of each slot. */
 export const pendingMoves = (plan: readonly PlannedMove[], owners: readonly number[]): PlannedMove[] =>
