@@ -105,11 +105,12 @@ export async function handOverAccounting(node: ShardNode): Promise<void> {
   // The handed-over transfers overwrite at most half of shard 0's feed, which is as large as its hybrid
   // table.
   const maxTransfers = findShard(routes.topology(), CONFIG_SHARD)!.hybridCapacity / 2
+  const hadLoss = host.table.accounting.feed.lossNumber > 0
   await node.gossipWith(CONFIG_SHARD)
   for (let from: number | undefined = 0; from !== undefined && from !== HAND_OVER_DONE; ) {
     node.assertLeader(term)
     const { to, payload } = readHandOverChunk(host.table.store, from, maxTransfers)
-    const entry = shardEntry({ action: 'hand over', serial, from, to }, payload)
+    const entry = shardEntry({ action: 'hand over', serial, from, to, hadLoss }, payload)
     from = (await node.callLeader(CONFIG_SHARD, 'commit', null, entry)).handOvers[serial]
   }
 }

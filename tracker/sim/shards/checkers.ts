@@ -133,13 +133,19 @@ function checkRing(learners: readonly SimReplica[], { clients }: Workload): void
   }
 }
 
-/** Holds even after a shard has lost data: the feed delivers no byte twice, and reports a gap as an error. */
+/**
+ * Holds even after a shard has lost data: the feed reports a gap as an error. It delivers no byte twice,
+ * unless the client has announced while its slot had two owners.
+ */
 async function checkFeedAfterLoss(learners: readonly SimReplica[], workload: Workload): Promise<void> {
   while (await workload.readFeed(learners.at(-1)!));
   for (const user of USERS) {
     const [delivered, uploaded] = [workload.bytesInFeed.get(user) ?? 0, workload.uploadedBytesOf(user)]
-    assert.ok(delivered <= uploaded, `the feed delivered bytes of ${user} twice`)
-    assert.ok(delivered === uploaded || workload.feedGaps > 0, `the feed silently lacks bytes of ${user}`)
+    assert.ok(
+      delivered <= uploaded || workload.usersOfStaleOwners.has(user),
+      `the feed delivered bytes of ${user} twice`,
+    )
+    assert.ok(delivered >= uploaded || workload.feedGaps > 0, `the feed silently lacks bytes of ${user}`)
   }
 }
 

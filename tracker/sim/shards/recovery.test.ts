@@ -125,6 +125,17 @@ test('a feed cursor fails after a second recovery that has discarded the first',
   assert.match(read(startCursor).gap?.reason ?? '', /may be lost/)
 })
 
+test('a feed cursor fails after a recovery of a shard that has been removed since', async () => {
+  const scenario = new Scenario()
+  const second = await scenario.add(1)
+  const read = (cursor: string) => readOwnTransfers(scenario.first.learner.store, cursor, 1)
+  const { startCursor } = read('')
+  second.recover(second.log.length)
+  await scenario.runUntil(() => false, scenario.clock.now() + 10_000)
+  await scenario.change({ action: 'remove', shards: [1], force: false })
+  assert.match(read(startCursor).gap?.reason ?? '', /may be lost/)
+})
+
 test('a deposed leader of shard 0 does not extend configuration leases', async () => {
   const scenario = new Scenario()
   const { first, clock } = scenario

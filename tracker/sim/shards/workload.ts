@@ -18,7 +18,7 @@ import { toWords } from '../../swarm/slots/commands.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import * as change from '../../swarm/table/change.ts'
 import { APPLIED, MOVED } from '../../threads/outcome.ts'
-import type { SimDeployment, SimReplica } from './deployment.ts'
+import type { SimDeployment, SimReplica, SimShard } from './deployment.ts'
 
 const TORRENT_COUNT = 8
 const CLIENT_COUNT = 10
@@ -50,6 +50,8 @@ export class Workload {
   readonly bytesInFeed = new Map<string, number>()
   /** The number of errors with which the feed has reported missing transfers. */
   feedGaps = 0
+  /** The users with an announce that a recovered shard stored for a slot that it no longer owned. */
+  readonly usersOfStaleOwners = new Set<string>()
   acknowledgedAnnounces = 0
   isStopping = false
   private readonly deployment: SimDeployment
@@ -190,6 +192,10 @@ export class Workload {
       batchWriter.beginBatch(MEMBER_ID, 1, shard.learner.applier.lastBatch(MEMBER_ID).number + 1)
       batchWriter.addChanges(0, { words, at: () => 0 }, 0, 1)
       shard.commit(batchEntry(0, [batchWriter.bytes()]))
+      const { routes } = shard.learner
+      const slot = routes.slotOf(infoHash, 0)
+      const isNewer = ({ learner }: SimShard) => learner.routes.slotWords()[slot]! > routes.slotWords()[slot]!
+      if (routes.serves(slot) && deployment.shards.some(isNewer)) this.usersOfStaleOwners.add(client.user)
       if (!owner.isConnected) return false
       owner.catchUp()
       result = owner.beginRequest().afterCommit(request, owner.wasLastChangeMoved ? MOVED : APPLIED)

@@ -170,6 +170,7 @@ export class ShardApplier {
     const retiring = state.topology!.shards.filter(({ phase }) => phase === 'retiring')
     const positions = Object.fromEntries(retiring.map(({ serial }) => [serial, state.handOvers[serial] ?? 0]))
     if (positions[command.serial] !== command.from) return
+    if (command.hadLoss && command.from === 0) this.table.accounting.feed.recordLoss()
     applyHandOver(this.table.store, command, payload)
     this.routes.update(() => ({ ...state, handOvers: { ...positions, [command.serial]: command.to } }))
   }

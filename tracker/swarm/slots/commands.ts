@@ -73,6 +73,8 @@ export type HandOverCommand = {
   readonly serial: number
   readonly from: number
   readonly to: number
+  /** True if the retiring shard was ever recovered. A reader of its feed may not have learned that yet. */
+  readonly hadLoss?: boolean
 }
 
 export type ShardCommand =
