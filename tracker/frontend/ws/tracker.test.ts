@@ -14,6 +14,7 @@ import {
   batchEntry,
   deniedNetworksChangeEntry,
 } from '../../swarm/entries/entry.ts'
+import { memberOfOwnerBit, ownerBitOf } from '../../swarm/peers/socket-owners.ts'
 import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
@@ -105,12 +106,12 @@ class Fixture {
     }
   }
 
-  /** Adds a peer that is connected to another member. */
-  addRemotePeer(peerId: string): void {
+  /** Adds a peer that is connected to another process, by default of another member. */
+  addRemotePeer(peerId: string, member = OTHER_MEMBER_ID, incarnation = 1): void {
     const words = new Int32Array(24)
     writeWebChangeRecord(words, KIND_PUT_PEER, 0, Buffer.from(peerId.padEnd(20, '-')), Buffer.from(INFO_HASH))
     const writer = new BatchWriter(4096)
-    writer.beginBatch(OTHER_MEMBER_ID, 1, ++this.lastBatchNumber)
+    writer.beginBatch(member, incarnation, ++this.lastBatchNumber)
     writer.addChanges(0, { words, at: () => 0 }, 0, 1)
     this.replica.applyEntry(batchEntry(0, [writer.bytes()]))
   }
@@ -242,6 +243,18 @@ test('offers go to the replica of the first connection while it is reachable', (
   w.tracker.setReachableMembers([])
   w.announce(bob, 'bob', offers('2'))
   assert.deepEqual([w.relayedMessages.length, impostor.takeReceived().length], [1, 1])
+})
+
+test('a restarted replica without clients stops the offers for the sockets of its previous process', (t) => {
+  const w = new Fixture(t)
+  w.addRemotePeer('ann', MEMBER_ID, 0)
+  const { store } = w.replica
+  const bit = ownerBitOf(store, MEMBER_ID, 0)
+  assert.equal(memberOfOwnerBit(store, bit), MEMBER_ID)
+  w.advanceSeconds(1)
+  assert.equal(memberOfOwnerBit(store, bit), 0)
+  w.tracker.runPeriodicChecks(w.nowMs)
+  assert.equal(w.tracker.pendingChanges.usedSlotCount, 0, 'one change is enough')
 })
 
 test('relays offers to a peer on another replica only if that replica is reachable', (t) => {

@@ -18,7 +18,7 @@ import * as outcomes from '../../announce/outcomes.ts'
 import { AnnouncePipeline, type PipelineOptions } from '../../announce/pipeline.ts'
 import { AnnounceRequest } from '../../announce/request.ts'
 import type { SwarmCounts } from '../../shard/forward/client.ts'
-import { memberOfOwnerBit } from '../../swarm/peers/socket-owners.ts'
+import { hasOtherOwningRun, memberOfOwnerBit } from '../../swarm/peers/socket-owners.ts'
 import { MAX_OFFER_RECIPIENTS, WebAnnouncer, writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import {
   CHANGE_INFO_HASH_OFFSET,
@@ -557,6 +557,11 @@ export class WebTracker {
         this.reject(change.client, change.request!, outcomes.COMMIT_UNKNOWN, change.leavingPeer !== null)
     })
     this.proposePeerRemovals()
+    // Until this process commits a batch, offers for the sockets of the previous one come here and are lost.
+    const { store, registry, localMember } = this.options
+    const isIdle = this.pipeline.hasLease && registry.size + this.pendingChanges.usedSlotCount === 0
+    if (isIdle && hasOtherOwningRun(store, localMember.id, localMember.incarnation))
+      this.removeAllLocalPeers()
   }
 
   private resumeWaitingRequests(): void {
@@ -611,7 +616,10 @@ export class WebTracker {
     const hasPeers = this.options.registry.size > 0
     this.options.shardProxy?.closeRemoteClients('its replica is stopping')
     this.departedPeers = []
-    if (!hasPeers) return
+    if (hasPeers) this.removeAllLocalPeers()
+  }
+
+  private removeAllLocalPeers(): void {
     this.changeRecord.fill(0)
     this.changeRecord[0] = KIND_REMOVE_MEMBER_WEB_PEERS
     this.queueChangeForCommit(null, null, null)

@@ -45,6 +45,15 @@ export function ownerBitOf(store: Store, member: number, incarnation: number): n
   return 0
 }
 
+/** True if another run of a member's process than `incarnation` still owns WebSocket peers. */
+export function hasOtherOwningRun({ controlWords: c }: Store, member: number, incarnation: number): boolean {
+  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
+    const other = c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 2]!
+    if (other !== incarnation && isLiveOwnerSlotOf(c, i, member, other)) return true
+  }
+  return false
+}
+
 function isLiveOwnerSlotOf(c: Int32Array, i: number, member: number, incarnation: number): boolean {
   const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
   return (
