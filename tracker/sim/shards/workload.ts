@@ -192,16 +192,24 @@ export class Workload {
       batchWriter.beginBatch(MEMBER_ID, 1, shard.learner.applier.lastBatch(MEMBER_ID).number + 1)
       batchWriter.addChanges(0, { words, at: () => 0 }, 0, 1)
       shard.commit(batchEntry(0, [batchWriter.bytes()]))
-      const { routes } = shard.learner
-      const slot = routes.slotOf(infoHash, 0)
-      const isNewer = ({ learner }: SimShard) => learner.routes.slotWords()[slot]! > routes.slotWords()[slot]!
-      if (routes.serves(slot) && deployment.shards.some(isNewer)) this.usersOfStaleOwners.add(client.user)
+      if (this.isStaleOwner(shard, infoHash)) this.usersOfStaleOwners.add(client.user)
       if (!owner.isConnected) return false
       owner.catchUp()
       result = owner.beginRequest().afterCommit(request, owner.wasLastChangeMoved ? MOVED : APPLIED)
     }
     if (isSuccess(result)) this.acknowledgedAnnounces++
     return isSuccess(result)
+  }
+
+  /** True if the shard serves a torrent although another shard knows a newer owner. */
+  private isStaleOwner({ learner: { routes: own } }: SimShard, infoHash: Int32Array): boolean {
+    return this.deployment.shards.some(({ learner: { routes } }) => {
+      // A recovered shard 0 may have no ring.
+      const slot = routes.slotOf(infoHash, 0)
+      return (
+        routes.topology() !== null && own.serves(slot) && routes.slotWords()[slot]! > own.slotWords()[slot]!
+      )
+    })
   }
 
   private pickServingReplica(): SimReplica | null {
