@@ -67,6 +67,9 @@ test('a shard without slots causes no outage, and a removed one counts only if i
 test('a shard that is behind on the configuration is not healthy', () => {
   const behind = { ...shard('U', 512, 1), configBehind: true }
   assert.equal(summaryOf(shard('U', 512), behind), 'degraded 0 config_behind')
+  // A shard that is cut off may still serve a revoked passkey.
+  const cutOff = { ...shard('l', 512, 1), configBehind: true }
+  assert.equal(summaryOf(shard('U', 512), cutOff), 'outage 512 unreachable config_behind')
 })
 
 test('missing knowledge is not healthy', () => {

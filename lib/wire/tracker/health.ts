@@ -82,8 +82,9 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
         spareVotersOf(replicas, [...down, ...failing]) < 1
       )
         add('not_fault_tolerant')
-      if (configBehind) add('config_behind')
     }
+    // A shard that is cut off may still serve clients by its old configuration.
+    if (configBehind) add('config_behind')
   }
   const known = unavailableSlots > 0 ? 'outage' : problems.length > 0 ? 'degraded' : 'healthy'
   return {
