@@ -8,7 +8,8 @@ export const suggestClosestName =
   (name: string, all: () => Promise<readonly { readonly name: string }[]>) =>
   async (error: unknown): Promise<never> => {
     if (!(error instanceof ConnectError) || error.code !== Code.NotFound) throw error
-    const names = (await all()).map((each) => each.name)
+    // Listing fails while a shard is down, which must not hide the error.
+    const names = (await all().catch(() => [])).map((each) => each.name)
     const longer = names.filter((each) => each.startsWith(name))
     throw new ConnectError(`${error.rawMessage}${formatSuggestion(longer[0] ?? name, names)}`, error.code)
   }
