@@ -37,6 +37,14 @@ async function startServerAndClient(t: TestContext) {
   return { kube: createKubeClient(), next, tokenFile }
 }
 
+test('a syntax error in the kubeconfig gives the position and never quotes the file', async (t) => {
+  await startServerAndClient(t)
+  for (const value of ['hunter2\n   x: [', '"hunter2', '*hunter2', '!hunter2']) {
+    writeFileSync(process.env.KUBECONFIG!, `users:\n- user:\n    token: ${value}\n`)
+    assert.throws(createKubeClient, { message: /^the kubeconfig has invalid YAML at line \d+$/ })
+  }
+})
+
 const LIST_PODS_REQUEST = { method: 'GET', path: '/api/v1/pods?limit=1' } as const
 
 test('JSON request and response bodies pass through the Kubernetes client unchanged', async (t) => {

@@ -75,7 +75,13 @@ class Http1OnlyKubeConfig extends KubeConfig {
  */
 export const createKubeClient = (): KubeClient => {
   const config = new Http1OnlyKubeConfig()
-  config.loadFromDefault()
+  try {
+    config.loadFromDefault()
+  } catch (error) {
+    // The YAML parser's message quotes the file, which holds credentials.
+    const { mark } = error as { mark?: { line: number } }
+    throw mark ? new Error(`the kubeconfig has invalid YAML at line ${mark.line + 1}`) : error
+  }
   const serverUrl = config.getCurrentCluster()?.server
   if (serverUrl === undefined) throw new Error('no service account or kubeconfig found')
   const { httpApi } = createConfiguration()

@@ -87,6 +87,21 @@ test('a syntax error in a config file gives the position and never quotes the fi
   }
 })
 
+test('a typo that is valid YAML does not reveal the value of another option', () => {
+  for (const [text, expected] of [
+    ['{ proxy:socks5://ada:hunter2@host }', /unknown key proxy\.\.\./],
+    ['proxy socks5://ada:hunter2: x', /unknown key proxy\.\.\./],
+    ['log-level: info\n  proxy socks5://ada:hunter2@host', /log-level is invalid: it must be/],
+    ['log-level:\n  proxy: socks5://ada:hunter2@host', /log-level is invalid: it must be/],
+    ['host:\n- ::1\n- proxy: socks5://ada:hunter2@host', /host is invalid: it must be/],
+    ['log-level: loud', /log-level is "loud": it must be/],
+  ] as const) {
+    const errors = configErrorsOf({ file: yamlFile(text) }).join()
+    assert.doesNotMatch(errors, /hunt/)
+    assert.match(errors, expected)
+  }
+})
+
 test('config files may be YAML or JSON, with strings, numbers, lists and booleans', () => {
   const { memoryBytes, hosts, fullScrape, allowPrivate, keepaliveMs, denyListFile } = configFrom({
     file: yamlFile(

@@ -39,9 +39,12 @@ export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): 
   const set = (key: Key<C>, raw: unknown, source: Source, label: string): void => {
     const { type } = optionOf(table, key)
     const read = v.safeParse(type.schema, raw)
-    if (!read.success)
-      errors.push(`${label} is ${type.secret ? 'invalid' : JSON.stringify(raw)}: it must be ${type.limits}`)
-    else {
+    if (!read.success) {
+      const json = JSON.stringify(raw)
+      // In a file, a line that is indented too far becomes part of the value above it.
+      const mayHoldSecret = type.secret || (source === 'file' && /[ {]/.test(json))
+      errors.push(`${label} is ${mayHoldSecret ? 'invalid' : json}: it must be ${type.limits}`)
+    } else {
       values.set(key, read.output)
       sources.set(key, source)
     }
@@ -102,8 +105,10 @@ function readFileLayer<C>(
   const found: [Key<C>, unknown][] = []
   for (const [name, raw] of entries) {
     const key = byFlag.get(name)
+    // Without a space after the colon, the value becomes part of the key, and it may be a secret.
+    const shownName = name.replace(/[^\w.-].*/s, '...')
     if (key === undefined)
-      errors.push(`${path}: unknown key ${name}${formatSuggestion(name, [...byFlag.keys()])}`)
+      errors.push(`${path}: unknown key ${shownName}${formatSuggestion(name, [...byFlag.keys()])}`)
     // Ignore a key without a value, which templates often produce.
     else if (raw !== null) found.push([key, raw])
   }
