@@ -62,7 +62,7 @@ export function awaitingAllShards(handlers: Handlers, admin: () => ShardAdmin): 
       if (behind.length === 0 || !mayFail) return response
       throw new ConnectError(
         `the change is stored, but not yet in effect on shard ${behind.join(' and shard ')}. ` +
-          'It is copied there as soon as possible; check with skep ctl shards',
+          'It is copied there as soon as possible, so do not repeat it; check with skep ctl shards',
         Code.DeadlineExceeded,
       )
     },
