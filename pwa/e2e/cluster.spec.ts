@@ -147,7 +147,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   const port = httpPorts.get(name)!
   await follower.click()
   await confirmAction(page, 'Stop', 'Standby: you can start it again here')
-  const role = (text: string) => page.getByRole('status').filter({ hasText: text })
+  const role = (text: string) => page.getByRole('article').getByRole('status').filter({ hasText: text })
   await expect(role('Stopped')).toBeVisible()
   expect([await fetchHttpStatus(port, '/livez'), await fetchHttpStatus(port, '/readyz')]).toEqual([200, 503])
 

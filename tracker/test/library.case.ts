@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { mock } from 'node:test'
 
 const processState = () => ({
   Headers,
@@ -74,6 +75,10 @@ const SCENARIOS: Record<string, () => Promise<void>> = {
     )
     for (const taken of [{ udpPort: udpPort! }, { httpPort: httpPort! }, { controlPort: controlPort! }])
       await assert.rejects(startTracker({ ...LOCAL, ...taken }), /in use/)
+    // A slow start finds a used HTTP port when a timer opens the startup server. A fast one finds it later.
+    mock.timers.enable({ apis: ['setTimeout'] })
+    await assert.rejects(startTracker({ ...LOCAL, httpPort: httpPort! }), /in use/)
+    mock.timers.reset()
   },
   async fatalError() {
     const workers: import('node:worker_threads').Worker[] = []

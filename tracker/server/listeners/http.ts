@@ -7,7 +7,7 @@ import { connectAddressOf } from '@skep/runtime/addresses.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import { startListing } from '../../admin/listing/start.ts'
-import { type HttpOptions, startHttp } from '../../frontend/http/server.ts'
+import { type HttpFrontEnd, type HttpOptions, startHttp } from '../../frontend/http/server.ts'
 import type { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { trackerRpcHandlerFactory } from '../../frontend/rpc/tracker-service.ts'
@@ -57,7 +57,7 @@ export function createControlRelay(
   return { relay, permissionOf, authenticator }
 }
 
-/** Starts the HTTP and WebSocket front ends. Rejects with the same errors as `startHttp`. */
+/** Starts the HTTP and WebSocket front ends. Rejects like `startHttp`, and then leaves nothing running. */
 export async function openHttp(
   { log, ...options }: HttpPortOptions,
   controlListener: ControlListener,
@@ -90,6 +90,13 @@ export async function openHttp(
     options.shards.channels,
   )
   const web = await startWebFrontEnd({ ...options, changeRingBuffers: options.webSocketRingBuffers })
+  const stop = async (http?: HttpFrontEnd): Promise<void> => {
+    await web.stop()
+    await listing.endWatchStreams()
+    await http?.stop()
+    await listing.stop()
+    relay.stop()
+  }
   const http = await startHttp({
     ...options,
     rpc: trackerRpcHandlerFactory({
@@ -103,6 +110,9 @@ export async function openHttp(
     webUiFile,
     webSockets: web.upgrade,
     onError: (err) => log.error({ err }, 'an HTTP request failed'),
+  }).catch(async (error) => {
+    await stop()
+    throw error
   })
   return {
     port: http.port,
@@ -112,12 +122,6 @@ export async function openHttp(
     webSocketCounters: () => web.counters(),
     requestCounts: [http.requestCounts, web.requestCounts],
     warnings: () => authenticator.warnings(),
-    stop: async () => {
-      await web.stop()
-      await listing.endWatchStreams()
-      await http.stop()
-      await listing.stop()
-      relay.stop()
-    },
+    stop: () => stop(http),
   }
 }
