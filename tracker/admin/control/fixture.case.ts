@@ -31,7 +31,7 @@ export const ROOT_TOKEN = 'made-from-the-network-key'
 type FixtureOptions = {
   readonly status?: StatusMessage
   /** Whether the replica is the leader and accepts changes. Default true. */
-  readonly isLeader?: boolean
+  readonly isLeader?: boolean | (() => boolean)
 }
 
 export async function startControlApiFixture(
@@ -45,12 +45,14 @@ export async function startControlApiFixture(
   log.apply(
     bootstrapEntry({ ...bootstrap, limits, settings: DEFAULT_SETTINGS, clusterVersion: MAX_CLUSTER_VERSION }),
   )
+  const leads = (): boolean => (typeof isLeader === 'boolean' ? isLeader : isLeader())
   const propose: ProposeEntry = async (entry) => {
-    if (isLeader) log.apply(entry)
-    return isLeader ? 'committed' : 'refused'
+    if (!leads()) return 'refused'
+    log.apply(entry)
+    return 'committed'
   }
   const stateEditor = createClusterStateEditor(store, propose, async () =>
-    isLeader ? '' : 'the leader is r1',
+    leads() ? '' : 'the leader is r1',
   )
   const audits: AuditRecord[] = []
   const tokens = new TokenAuthenticator()

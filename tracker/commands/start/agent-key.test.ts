@@ -10,7 +10,9 @@ import { deriveControlApiToken, readOrGenerateNetworkKey } from '../../admin/key
 import { ensureAgentKeyFile } from './agent-key.ts'
 
 test('the agents of two replicas get distinct keys and reuse them', async (t) => {
-  const { root, port, tokens } = await startControlApiFixture(t)
+  // The first change finds no leader, as just after an election.
+  let checks = 0
+  const { root, port, tokens } = await startControlApiFixture(t, { isLeader: () => checks++ > 0 })
   const folder = mkdtempSync(join(tmpdir(), 'skep-agent-key-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const { keys, path } = await readOrGenerateNetworkKey(folder, null)

@@ -4,12 +4,17 @@
 
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ConnectError } from '@connectrpc/connect'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Code, ConnectError } from '@connectrpc/connect'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type ClusterClient, clusterClient } from '../../admin/client/client.ts'
 import { deriveControlApiToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { fetchAllClientKeys } from '../ctl/pagination.ts'
+
+/** Just after an election, a follower may not know where to reach the leader. */
+const MAX_RETRIES = 10
+const RETRY_DELAY_MS = 250
 
 export type AgentCredentialOptions = {
   /** Name of the replica. Each replica may have its own agent. */
@@ -79,6 +84,7 @@ async function ensureCredentialFile(
   kind: CredentialOperations,
   options: AgentCredentialOptions,
   failed: (reason: string) => void,
+  retries = MAX_RETRIES,
 ): Promise<string | null> {
   const path = join(options.dataDir, kind.fileName)
   const own = agentCredentialNameOf(options)
@@ -93,7 +99,12 @@ async function ensureCredentialFile(
     writeFileSync(path, `${text}\n`, { mode: 0o600 })
     return path
   } catch (error) {
-    failed(ConnectError.from(error).rawMessage)
+    const { code, rawMessage } = ConnectError.from(error)
+    if (code === Code.Unavailable && retries > 0) {
+      await sleep(RETRY_DELAY_MS)
+      return await ensureCredentialFile(kind, options, failed, retries - 1)
+    }
+    failed(rawMessage)
     return null
   }
 }
