@@ -110,10 +110,18 @@ testOnOneAndThreeShards(
     async 'repeats no byte after a restore into a new cluster with another capacity and shard count'(d, t) {
       const [site, file] = [await Site.create(d, 'moved'), join(d.folder, 'moved.skep')]
       await backUpAndContinue(site, file)
+      const lostPasskey = await d.addPasskey('lost')
       site.deployment = await TestDeployment.start(t, 4 - d.shardCount, {
         flags: ['--memory=32MiB'],
         restoreFrom: file,
       })
+      // The next user gets the number of the lost passkey, but not its secret.
+      await site.deployment.addPasskey('next')
+      await site.deployment.announce(
+        { infoHash: site.torrents[0]!, passkey: lostPasskey },
+        undefined,
+        /invalid/,
+      )
       await site.resumeAfterError(/another cluster.*without a cursor/)
       await reportAfterLoss(site)
       await site.expect(951)
@@ -161,6 +169,8 @@ test('a forced removal of a shard is an error for the cursor, and repeats no byt
   await backUpAndContinue(site, join(d.folder, 'unused.skep'))
   await d.lastShard.killAll()
   await d.cluster.stopShard(2)
+  const { code, err } = await d.ctl(`passkeys feed --cursor=${site.cursor}`)
+  assert.match(`${code} ${err}`, /^75 .*cannot read the transfers of shard 2; resume later/)
   await d.succeeds('shards remove 2 --force --wait')
   site.torrents = site.torrents.slice(-1)
   await site.resumeAfterError(/may be lost/)

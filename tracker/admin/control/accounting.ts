@@ -30,9 +30,9 @@ export function accountingHandlers(
   return {
     async readTransfers({ cursor, pageSize }) {
       const limit = Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE)
-      const { transfers, nextCursor } = await allShards().readTransfers(cursor, limit)
+      const { transfers, ...position } = await allShards().readTransfers(cursor, limit)
       return {
-        nextCursor,
+        ...position,
         transfers: transfers.map((each) => ({
           ...each,
           uploadedBytes: BigInt(each.uploadedBytes),

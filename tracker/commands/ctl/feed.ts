@@ -3,6 +3,8 @@
 // amounts.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { ExitError } from '@skep/runtime/command.ts'
+import { TEMPORARY } from '@skep/runtime/exit-codes.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { formatSize } from '@skep/wire/format.ts'
 import type { PasskeyTransfer } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
@@ -22,14 +24,19 @@ export const FEED_OPTIONS = [
 export async function printTransferFeed(context: CtlContext): Promise<void> {
   const { client, json, options, print, printToStderr } = context
   let cursor = String(options.cursor ?? '')
-  for (let hasPrinted = false; ; ) {
-    const { transfers, nextCursor } = await client.readTransfers({ cursor })
+  for (let hasPrinted = false, problem = ''; ; ) {
+    const { transfers, nextCursor, unreachableShards } = await client.readTransfers({ cursor })
     cursor = nextCursor
+    const previous = problem
+    problem = unreachableShards.map((shard) => `cannot read the transfers of shard ${shard}; `).join('')
+    if (options.follow === true && problem !== previous)
+      printToStderr(problem === '' ? 'all shards respond again' : `${problem}retrying`)
     if (transfers.length > 0) {
       print(transfers.map(json ? formatJsonLine : formatTextLine).join('\n'))
       hasPrinted = true
     } else if (options.follow === true) await sleep(POLL_INTERVAL_MS)
     else {
+      if (problem !== '') throw new ExitError(`${problem}resume later with --cursor ${cursor}`, TEMPORARY)
       if (!json && !hasPrinted) printToStderr(`no new transfers; resume with --cursor ${cursor}`)
       return
     }

@@ -17,6 +17,7 @@ export type FeedPage = {
   readonly transfers: readonly (Transfer & { readonly cursor: string })[]
   /** Set if transfers are missing between the requested cursor and `startCursor`. */
   readonly gap?: FeedGap
+  readonly isUnreachable?: boolean
 }
 type FeedGap = { readonly reason: string; readonly code: Code }
 /** Reads one shard's feed. A cursor is `FEED-SEQUENCE-CHECKSUM` in hex, or ''. Throws a `ConnectError`. */
@@ -96,7 +97,7 @@ export class ShardAccounting {
   async readTransfers(
     cursor: string,
     limit: number,
-  ): Promise<{ transfers: FeedPage['transfers']; nextCursor: string }> {
+  ): Promise<{ transfers: FeedPage['transfers']; nextCursor: string; unreachableShards?: number[] }> {
     if (!this.routes.isSharded) {
       const { transfers, startCursor, gap } = this.readFeed(this.store, cursor, limit)
       if (gap) throw gapError(gap, startCursor)
@@ -105,6 +106,7 @@ export class ShardAccounting {
     const positions = this.positionsOf(cursor)
     const shards = this.routes.shards()
     const transfers: FeedPage['transfers'][number][] = []
+    let unreachableShards: number[] = []
     // A page can consist of transfers that were already delivered by their origin, so read on after it.
     for (let hasAdvanced = true; hasAdvanced && transfers.length === 0; ) {
       const share = Math.ceil(limit / shards.length)
@@ -112,6 +114,7 @@ export class ShardAccounting {
         shards.map((shard) => this.readShardFeed(shard, positions.get(shard.serial)!, share)),
       )
       for (const [i, page] of pages.entries()) positions.set(shards[i]!.serial, page.startCursor)
+      unreachableShards = shards.flatMap(({ id }, i) => (pages[i]!.isUnreachable ? id : []))
       const gap = pages.find((page) => page.gap)?.gap
       if (gap) throw gapError(gap, formatPositions(positions))
       hasAdvanced = pages.some((page) => page.transfers.length > 0)
@@ -128,7 +131,7 @@ export class ShardAccounting {
           if (missed === 0) transfers.push({ ...transfer, cursor: formatPositions(positions) })
         }
     }
-    return { transfers, nextCursor: formatPositions(positions) }
+    return { transfers, nextCursor: formatPositions(positions), unreachableShards }
   }
 
   /** Returns the position in each shard's feed by the shard's serial. '' is the oldest retained transfer. */
@@ -172,7 +175,7 @@ export class ShardAccounting {
       .catch((error: Error) =>
         cursor === ''
           ? { code: Code.Unavailable, message: error.message }
-          : { startCursor: cursor, transfers: [] },
+          : { startCursor: cursor, transfers: [], isUnreachable: true },
       )
     if ('code' in response) throw new ConnectError(`shard ${id}: ${response.message}`, response.code)
     return {

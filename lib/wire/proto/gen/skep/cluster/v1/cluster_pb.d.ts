@@ -2094,6 +2094,13 @@ export declare type ReadTransfersResponse = Message<"skep.cluster.v1.ReadTransfe
    * @generated from field: string next_cursor = 2;
    */
   nextCursor: string;
+
+  /**
+   * The shards that did not respond. A later request returns their transfers.
+   *
+   * @generated from field: repeated uint32 unreachable_shards = 3;
+   */
+  unreachableShards: number[];
 };
 
 /**
