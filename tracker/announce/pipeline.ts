@@ -12,6 +12,7 @@ import { PASSKEYS_OFF } from '../swarm/credentials/credentials.ts'
 import * as announces from '../swarm/queries/announce.ts'
 import { CONFIG_SHARD } from '../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
+import { findShard } from '../swarm/slots/ring/topology.ts'
 import * as addresses from '../swarm/table/address.ts'
 import * as change from '../swarm/table/change.ts'
 import type { DeniedNetworks } from '../swarm/table/networks.ts'
@@ -206,6 +207,9 @@ export class AnnouncePipeline {
     const { words, at, address, addressAt, isIpv6 } = request
     if (change.hasPortZero(words[at]!) && !this.announcer.needsCommitWithoutPort(words, at))
       return this.serveWithoutChange(request, SERVED)
+    // A recovered shard could credit bytes that the slot's newer owner credits too.
+    if ((words[at]! & HAS_PASSKEY_FLAG) !== 0 && this.routes.state().heardShards)
+      return outcomes.CONFIG_OUTDATED
     const verdict =
       this.admission?.decide(words, at, address[addressAt]!, isIpv6 ? address[addressAt + 1]! : 0, isIpv6) ??
       COMMIT_CHANGE
@@ -317,9 +321,14 @@ export class AnnouncePipeline {
 
   /** Returns a permanent failure, unless shard 0 may have granted access that this shard does not know of. */
   private deny(outcome: number): number {
-    const isCurrent =
-      this.routes.localShard === CONFIG_SHARD || this.options.servingState.hasConfigLease(this.nowMs)
-    return isCurrent ? outcome : outcomes.CONFIG_OUTDATED
+    const { routes } = this
+    if (routes.localShard === CONFIG_SHARD) return outcome
+    // Shard 0 stops waiting for a shard as soon as it is removed, so a lease must not last until then.
+    const phase = findShard(routes.topology(), routes.localShard)?.phase
+    const isStaying = phase === 'active' || phase === 'standby'
+    return isStaying && this.options.servingState.hasConfigLease(this.nowMs)
+      ? outcome
+      : outcomes.CONFIG_OUTDATED
   }
 }
 

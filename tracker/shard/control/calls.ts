@@ -52,7 +52,10 @@ export type ReplicaReport = {
   readonly torrentRates: readonly (readonly [string, number])[]
   readonly outgoing: Migration | null
   readonly lastError: string
-  /** From shard 0's leader: the shards that have not confirmed its configuration for a while. */
+  /**
+   * From shard 0's leader: the shards that have not confirmed its configuration for a while. A recovered
+   * shard also lists itself until it has heard from all others.
+   */
   readonly shardsBehind: readonly number[]
 }
 

@@ -134,9 +134,9 @@ export class ShardController {
       ...this.loadMeter.rates(),
       outgoing: routes.state().outgoing,
       lastError: isLeader ? (this.tasksByName.get('migration')?.error ?? '') : '',
-      shardsBehind: [...this.behindSinceMsByShard].flatMap(([shard, sinceMs]) =>
-        host.nowMs() - sinceMs > CONFIG_BEHIND_AFTER_MS ? shard : [],
-      ),
+      shardsBehind: [...this.behindSinceMsByShard]
+        .flatMap(([shard, sinceMs]) => (host.nowMs() - sinceMs > CONFIG_BEHIND_AFTER_MS ? shard : []))
+        .concat(routes.state().heardShards ? routes.localShard : []),
     }
   }
 

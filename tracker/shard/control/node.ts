@@ -109,7 +109,7 @@ export class ShardNode extends ShardCaller {
   /** Commits another shard's report if it contains anything new. */
   async mergeGossip(gossip: Gossip): Promise<void> {
     const { report } = gossip
-    const { topology, incoming, lastAttempt } = this.routes.state()
+    const { topology, incoming, lastAttempt, heardShards } = this.routes.state()
     if (report === null) return
     if (topology !== null && topology.deploymentId !== report.topology.deploymentId)
       throw new ShardRequestError(
@@ -123,6 +123,8 @@ export class ShardNode extends ShardCaller {
     const isFromSource =
       findShard(report.topology, gossip.id)?.clusterId === gossip.clusterId &&
       findShard(report.topology, gossip.id)?.serial === incoming?.fromSerial
+    const isFromKnownShard = (): boolean =>
+      findShard(this.routes.topology(), gossip.id)?.clusterId === gossip.clusterId
     const { sharedTimeMs } = report
     const isFromTarget = gossip.incoming?.fromSerial === findShard(topology, this.routes.localShard)?.serial
     const ownAttempt = (isFromTarget && gossip.incoming?.attempt) || 0
@@ -131,6 +133,7 @@ export class ShardNode extends ShardCaller {
         ? reconciled(topology, report.topology)
         : report.topology
     const news = {
+      ...(heardShards?.includes(gossip.id) === false && isFromKnownShard() && { heardShard: gossip.id }),
       ...(ownAttempt > lastAttempt && { lastAttempt: ownAttempt }),
       ...(supersedes(offered, topology) && { topology: offered }),
       ...(isFromSource &&
@@ -142,8 +145,7 @@ export class ShardNode extends ShardCaller {
     }
     if (slots.length + Object.keys(news).length > 0)
       await this.commit({ action: 'merge', ...news }, Int32Array.from(slots))
-    if (findShard(this.routes.topology(), gossip.id)?.clusterId === gossip.clusterId)
-      this.lastGossipByShard.set(gossip.id, { gossip, atMs: this.host.nowMs() })
+    if (isFromKnownShard()) this.lastGossipByShard.set(gossip.id, { gossip, atMs: this.host.nowMs() })
   }
 
   /** Returns the latest gossip of a shard, or null if there is none within `maxAgeMs`. */

@@ -62,7 +62,8 @@ export function unsettledReason(deployment: SimDeployment): string | null {
   if (new Set(topology.shards.map(({ serial }) => serial)).size < topology.shards.length)
     return 'two shards have the same serial'
   for (const { routes, shard } of learners) {
-    const { outgoing, incoming, purgeCursor } = routes.state()
+    const { outgoing, incoming, purgeCursor, heardShards } = routes.state()
+    if (heardShards) return `shard ${shard.id} has not heard from all shards since its recovery`
     if ((outgoing ?? incoming ?? purgeCursor) !== null)
       return `a migration of shard ${shard.id} is unfinished`
   }
@@ -135,7 +136,7 @@ function checkRing(learners: readonly SimReplica[], { clients }: Workload): void
 
 /**
  * Holds even after a shard has lost data: the feed reports a gap as an error. It delivers no byte twice,
- * unless the client has announced while its slot had two owners.
+ * unless a recovered shard had forgotten the very shard that owns the client's slot.
  */
 async function checkFeedAfterLoss(learners: readonly SimReplica[], workload: Workload): Promise<void> {
   while (await workload.readFeed(learners.at(-1)!));

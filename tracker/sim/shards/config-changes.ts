@@ -52,12 +52,13 @@ export class ConfigChanges {
     if (replica.controller !== controller) return
     this.acknowledgedCount++
     deployment.trace(`${isRevocation ? 'revoked' : 'added'} passkey ${passkey}, shards behind: ${behind}`)
-    for (const { id, clusterId } of awaited) {
-      const shard = deployment.shards.find((each) => each.clusterId === clusterId)!
+    for (const shard of deployment.shards) {
+      const { id } = shard
+      const isAwaited = awaited.some(({ clusterId }) => clusterId === shard.clusterId)
       const outcomes = shard.replicas.map((each) => admissionAt(each, passkey))
       if (!isRevocation)
         assert.ok(!outcomes.includes(UNAUTHORIZED), `shard ${id} permanently rejects a new passkey`)
-      else if (!behind.includes(id) && !wasRecovered(shard))
+      else if (isAwaited && !behind.includes(id) && !wasRecovered(shard))
         assert.ok(!outcomes.includes(ADMITTED), `shard ${id} still admits a revoked passkey`)
     }
   }

@@ -259,6 +259,10 @@ export class SimShard {
     const { replicas, deployment } = this
     // A real recovery takes longer than a second, so the Unix time runs faster than the simulated one.
     this.commit(recoveryEntry(deployment.random.below(2 ** 31), (deployment.clock.now() + 1) * 100_000))
+    // It also takes longer than the configuration leases that the lost leader has granted.
+    if (this.id === 0)
+      for (const { servingState } of deployment.shards.flatMap((shard) => shard.replicas))
+        servingState.setConfigLeaseUntil(0)
     this.recoveries++
     this.memberCount = 1
     deployment.startReplicas(this)

@@ -4,10 +4,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { readOwnTransfers } from '../../admin/control/accounting.ts'
+import { AWAIT_COMMIT, CONFIG_OUTDATED } from '../../announce/outcomes.ts'
+import { AnnounceRequest } from '../../announce/request.ts'
+import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
+import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { hasSettled } from './checkers.ts'
 import type { SimShard } from './deployment.ts'
 import { Scenario } from './scenario.case.ts'
+import { addPasskeyEntry, changeRecordOf } from './workload.ts'
 
 /** Adds shard 1, cuts it off, and recovers shard 0 to the time before shard 1 registered. */
 async function forgetShard1(scenario: Scenario): Promise<SimShard> {
@@ -148,4 +153,28 @@ test('a deposed leader of shard 0 does not extend configuration leases', async (
   first.leader = null
   await scenario.runUntil(() => false, clock.now() + 3500)
   assert.equal(servingState.hasConfigLease(clock.now()), false)
+})
+
+test('a recovered shard credits no bytes until each shard has told it which slots have moved', async () => {
+  const scenario = new Scenario()
+  const { first, clock } = scenario
+  first.commit(addPasskeyEntry('ada'))
+  const [, two] = [await scenario.add(1), await scenario.add(2)]
+  const announce = (): number => {
+    const client = { number: 1, isSeeder: false, uploadedBytes: 1 }
+    const { number } = findCredentialByName(first.learner.store, 'passkey', 'ada')!
+    const words = changeRecordOf(client, scenario.infoHashIn(0), KIND_PUT_PEER, number)
+    const request = Object.assign(new AnnounceRequest(words, new Uint16Array(0), 0), {
+      arrivedMs: clock.now(),
+    })
+    return first.leader!.beginRequest().announce(request)
+  }
+  scenario.cut(two)
+  first.recover(first.log.length)
+  await scenario.runUntil(() => false, clock.now() + 20_000)
+  assert.equal(announce(), CONFIG_OUTDATED)
+  scenario.cut(two, false)
+  await scenario.until(() => hasSettled(scenario))
+  await scenario.runUntil(() => false, clock.now() + 1000)
+  assert.equal(announce(), AWAIT_COMMIT)
 })

@@ -15,6 +15,7 @@ import {
   settingsEntry,
 } from '../../swarm/entries/entry.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
+import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import * as change from '../../swarm/table/change.ts'
 import { APPLIED, MOVED } from '../../threads/outcome.ts'
@@ -50,7 +51,7 @@ export class Workload {
   readonly bytesInFeed = new Map<string, number>()
   /** The number of errors with which the feed has reported missing transfers. */
   feedGaps = 0
-  /** The users with an announce that a recovered shard stored for a slot that it no longer owned. */
+  /** The users with an announce that a recovered shard stored for a slot of a shard that it had forgotten. */
   readonly usersOfStaleOwners = new Set<string>()
   acknowledgedAnnounces = 0
   isStopping = false
@@ -201,9 +202,10 @@ export class Workload {
     return isSuccess(result)
   }
 
-  /** True if the shard serves a torrent although another shard knows a newer owner. */
+  /** True if the shard serves a torrent although a shard that it does not know has a newer owner for it. */
   private isStaleOwner({ learner: { routes: own } }: SimShard, infoHash: Int32Array): boolean {
-    return this.deployment.shards.some(({ learner: { routes } }) => {
+    return this.deployment.shards.some(({ id, clusterId, learner: { routes } }) => {
+      if (findShard(own.topology(), id)?.clusterId === clusterId) return false
       // A recovered shard 0 may have no ring.
       const slot = routes.slotOf(infoHash, 0)
       return (

@@ -66,6 +66,9 @@ export class ShardApplier {
     if (command.ahead !== undefined) return
     accounting.ledger.recordRollback()
     accounting.feed.recordLoss(command.recoveredAtSeconds)
+    const state = this.routes.state()
+    if (this.routes.shards().length > 1)
+      this.routes.update(() => ({ ...state, heardShards: [this.routes.localShard] }))
   }
 
   private merge(news: MergeCommand, slots: Int32Array): void {
@@ -100,9 +103,14 @@ export class ShardApplier {
         (isSameAttempt(incoming, news.finishedImport) ||
           !isCurrentShard(topology, incoming.from, incoming.fromSerial))
       const hasLeftovers = isImportOver && !incoming.slots.every((slot) => routes.serves(slot))
+      const heard = state.heardShards?.concat(news.heardShard ?? [])
+      const hasHeardAll = topology!.shards.every(
+        ({ id, phase }) => phase === 'removed' || heard?.includes(id),
+      )
       return {
         ...state,
         topology,
+        heardShards: hasHeardAll ? undefined : heard,
         isRemoved: !isMember,
         lastAttempt: Math.max(state.lastAttempt, news.lastAttempt ?? 0),
         incoming: isImportOver ? null : incoming,

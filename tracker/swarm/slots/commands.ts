@@ -21,6 +21,8 @@ export type MergeCommand = {
   readonly lastAttempt?: number
   /** Another shard's clock for connection IDs. */
   readonly sharedTimeMs?: number
+  /** The shard whose routing table this is, if a recovered shard is waiting for it. */
+  readonly heardShard?: number
 }
 
 /** What the payload of an imported chunk holds (slot-data.ts). */

@@ -77,6 +77,11 @@ export type ShardState = {
   readonly purgeCursor: number | null
   /** On shard 0: the position that the hand-over has reached for each retiring shard, by its serial. */
   readonly handOvers: Readonly<Record<number, number>>
+  /**
+   * Set from a recovery until all other shards have sent their routing tables: the shards that have. Until
+   * then, this shard may serve slots that it has given away.
+   */
+  readonly heardShards?: readonly number[] | undefined
 }
 
 export const INITIAL_SHARD_STATE: ShardState = {
