@@ -10,9 +10,9 @@ import type { ResultOf, ShardCaller } from './calls.ts'
 import type { ShardHost, ShardNode } from './node.ts'
 
 /** How long a replica relies on shard 0's word that it has the newest configuration. */
-const LEASE_MS = 3000
+export const CONFIG_LEASE_MS = 3000
 /** How long a change waits for a shard whose copy makes no progress. Its leases have ended by then. */
-export const CONFIG_WAIT_MS = LEASE_MS + 500
+export const CONFIG_WAIT_MS = CONFIG_LEASE_MS + 500
 const MAX_WAIT_MS = 60_000
 /** Once one replica of a shard has a change, the others get this long to apply it. */
 const FOLLOWER_WAIT_MS = 250
@@ -44,7 +44,7 @@ export async function renewConfigLease(node: ShardNode): Promise<void> {
   const isBehind = (): boolean => isConfigBehind(configProgressOf(host.table.store), newest)
   // On a busy site, some change is always on its way.
   if (isBehind()) await host.pause(FOLLOWER_WAIT_MS)
-  if (!isBehind()) host.servingState.setConfigLeaseUntil(askedAtMs + LEASE_MS)
+  if (!isBehind()) host.servingState.setConfigLeaseUntil(askedAtMs + CONFIG_LEASE_MS)
 }
 
 /** Waits until all shards have the configuration of `store`. Resolves with the shards that did not get it. */

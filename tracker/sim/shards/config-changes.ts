@@ -56,6 +56,8 @@ export class ConfigChanges {
       const { id } = shard
       const isAwaited = awaited.some(({ clusterId }) => clusterId === shard.clusterId)
       const outcomes = shard.replicas.map((each) => admissionAt(each, passkey))
+      // After a recovery of shard 0, two clusters may have one ID. The one that loses it keeps its lease.
+      if (!isAwaited && awaited.some((other) => other.id === id)) continue
       if (!isRevocation)
         assert.ok(!outcomes.includes(UNAUTHORIZED), `shard ${id} permanently rejects a new passkey`)
       else if (isAwaited && !behind.includes(id) && !wasRecovered(shard))

@@ -8,6 +8,7 @@ import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { AnnouncePipeline } from '../../announce/pipeline.ts'
 import type { ShardCall, ShardResponse } from '../../shard/control/calls.ts'
+import { CONFIG_LEASE_MS } from '../../shard/control/config-sync.ts'
 import { ShardController } from '../../shard/control/controller.ts'
 import { SMALL_LIMITS } from '../../swarm/accounting/site.case.ts'
 import { clearCredentialIndexes } from '../../swarm/credentials/record-writer.ts'
@@ -116,7 +117,9 @@ export class SimReplica {
       joinAddresses: deployment.shards[0]?.replicas.map(({ address }) => address) ?? [],
       hotTorrentRate: 1000,
       servingState: {
-        setConfigLeaseUntil: (ms) => this.servingState.setConfigLeaseUntil(ms),
+        setConfigLeaseUntil: (ms) => {
+          if (ms > shard.deployment.lostLeasesEndMs) this.servingState.setConfigLeaseUntil(ms)
+        },
         // A leader's lease ends before another is elected, and begins once it has applied the log.
         canServeReads: () => shard.leader === this && this.appliedCount >= shard.entryCountAtElection,
       },
@@ -260,9 +263,11 @@ export class SimShard {
     // A real recovery takes longer than a second, so the Unix time runs faster than the simulated one.
     this.commit(recoveryEntry(deployment.random.below(2 ** 31), (deployment.clock.now() + 1) * 100_000))
     // It also takes longer than the configuration leases that the lost leader has granted.
-    if (this.id === 0)
+    if (this.id === 0) {
+      deployment.lostLeasesEndMs = deployment.clock.now() + CONFIG_LEASE_MS
       for (const { servingState } of deployment.shards.flatMap((shard) => shard.replicas))
         servingState.setConfigLeaseUntil(0)
+    }
     this.recoveries++
     this.memberCount = 1
     deployment.startReplicas(this)
@@ -297,6 +302,8 @@ export class SimShard {
 }
 
 export class SimDeployment {
+  /** A configuration lease that ends by this time comes from a leader that shard 0 lost in a recovery. */
+  lostLeasesEndMs = 0
   readonly clock = new VirtualClock()
   readonly random: Random
   /** Every shard that was ever started, including removed ones, which keep running. */
