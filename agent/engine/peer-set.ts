@@ -37,6 +37,20 @@ export type SharedTorrentResources = {
   dht: DhtNode | null
 }
 
+export const localHandshakeOf = (
+  infoHashes: readonly Uint8Array[],
+  isPrivate: boolean,
+  v2: boolean,
+  resources: SharedTorrentResources,
+): Handshake => ({
+  infoHash: infoHashes[0]!,
+  peerId: resources.localIdentity.peerId,
+  dht: resources.dht !== null && isSourceAllowed('dht', isPrivate),
+  fast: true,
+  extended: true,
+  v2,
+})
+
 /** The peer connections of one torrent. `E` is the type of the subclass's events besides `TorrentEvent`. */
 export abstract class Swarm<E extends { readonly kind: string } = never> implements ConnectableTorrent {
   readonly infoHashes: readonly Uint8Array[]
@@ -64,14 +78,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     this.infoHashes = infoHashes
     this.isPrivate = isPrivate
     this.resources = resources
-    this.localHandshake = {
-      infoHash: infoHashes[0]!,
-      peerId: resources.localIdentity.peerId,
-      dht: resources.dht !== null && isSourceAllowed('dht', isPrivate),
-      fast: true,
-      extended: true,
-      v2,
-    }
+    this.localHandshake = localHandshakeOf(infoHashes, isPrivate, v2, resources)
   }
 
   protected abstract stepStateMachine(event: E | TorrentEvent, nowMs: number): void

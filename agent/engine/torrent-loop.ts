@@ -62,8 +62,6 @@ export type TorrentRunCallbacks = {
    * have been verified on disk.
    */
   onAllDownloaded?(): void
-  /** Another program has changed or removed a file. The torrent must be closed and opened again. */
-  onFileChanged?(): void
   /** Called when the last missing v2 piece layer has been received from peers. */
   onPieceLayers?(pieceLayers: ReadonlyMap<string, Uint8Array>): void
   /** Adds an entry to the torrent's event log. */
@@ -81,6 +79,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
   readonly torrent: Torrent
   readonly webSeeds: WebSeeds | null
   private readonly store: TorrentStore
+  /** True if another program has changed or removed a file. The torrent must be closed and opened again. */
+  hasChangedFiles = false
   /**
    * Callbacks of media streams. They run when a piece is verified, loaded or lost, and when the run stops.
    */
@@ -187,6 +187,13 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /** True if all wanted pieces are downloaded and their files have been verified on disk. */
   get isComplete(): boolean {
     return this.torrent.hasAllWantedPieces && this.store.checkProgress === null
+  }
+
+  /** True if the torrent has all pieces, and no connection, dial, stream or problem. */
+  get isIdleSeed(): boolean {
+    const { hasAllPieces, candidates, diskError } = this.torrent
+    const users = this.connections.size + candidates.dialingCount + this.mediaStreamWakeups.size
+    return hasAllPieces && users === 0 && this.isComplete && diskError === null && !this.hasChangedFiles
   }
 
   /** Progress of verifying the files on disk after a download, from 0 to 1. Null at any other time. */
@@ -453,7 +460,9 @@ export async function openTorrentRun(
       options.events.logEvent?.('disk-ready')
       handleEvent({ kind: 'disk-ready' })
     },
-    onFileChanged: () => options.events.onFileChanged?.(),
+    onFileChanged() {
+      if (run !== null) run.hasChangedFiles = true
+    },
     onCompleteFilesChecked: () => run?.reportIfComplete(),
     setMaxPartialPieces: (pieces) => handleEvent({ kind: 'buffers', pieces }),
   }

@@ -34,9 +34,9 @@ export type ConnectableTorrent = {
   /** True if the torrent accepts a connection with this address. */
   admitsAddress(address: string): boolean
   onHandshakeComplete(transport: PeerTransport, remoteHandshake: Handshake): void
-  onPeerUnreachable(candidate: Candidate): void
+  onPeerUnreachable?(candidate: Candidate): void
   /** Called after `onPeerUnreachable` if no connection could be opened, as with a peer behind a NAT. */
-  requestHolePunch(candidate: Candidate): void
+  requestHolePunch?(candidate: Candidate): void
 }
 
 /**
@@ -189,7 +189,7 @@ export class ConnectionManager {
   }
 
   dial(torrent: ConnectableTorrent, candidate: Candidate): void {
-    if (this.queuedDials.length >= MAX_QUEUED_DIALS) torrent.onPeerUnreachable(candidate)
+    if (this.queuedDials.length >= MAX_QUEUED_DIALS) torrent.onPeerUnreachable?.(candidate)
     else {
       this.queuedDials.push({ torrent, candidate })
       this.startQueuedDials()
@@ -239,10 +239,10 @@ export class ConnectionManager {
       const { torrent, candidate } = this.queuedDials.shift()!
       if (this.torrents.get(infoHashKey(torrent.infoHashes[0]!)) !== torrent) continue
       const onFailure = (wasOpened: boolean): void => {
-        torrent.onPeerUnreachable(candidate)
-        if (!wasOpened) torrent.requestHolePunch(candidate)
+        torrent.onPeerUnreachable?.(candidate)
+        if (!wasOpened) torrent.requestHolePunch?.(candidate)
       }
-      if (!this.mayDial(torrent, candidate)) torrent.onPeerUnreachable(candidate)
+      if (!this.mayDial(torrent, candidate)) torrent.onPeerUnreachable?.(candidate)
       else
         this.connect(torrent, candidate, {
           plan: this.planFor(candidate),

@@ -8,6 +8,7 @@ import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { DhtSubscription } from '../discovery/dht/dht.ts'
 import type { AnnounceStats } from '../discovery/trackers/tiers.ts'
 import type { TorrentAnnounceOptions, TrackerStatus } from '../discovery/trackers/trackers.ts'
+import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
@@ -25,26 +26,18 @@ const MAX_DHT_NODES_FROM_TORRENT = 20
  */
 const BYTES_LEFT_IF_SIZE_UNKNOWN = 16 * 1024
 
-/**
- * Returns the transfer statistics for a tracker announce. While the metadata is being downloaded, `run` is
- * null and `metadataPeers` is the number of connected peers.
- */
-export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): AnnounceStats {
-  if (run === null) {
-    const peersWanted = Math.max(0, TARGET_PEER_COUNT - metadataPeers)
-    return { uploaded: 0, downloaded: 0, left: BYTES_LEFT_IF_SIZE_UNKNOWN, peersWanted }
-  }
-  const { hasAllWantedPieces, peers, uploadedBytes, downloadedBytes } = run.torrent
+/** Returns what a torrent lacks, for a tracker announce. Without `run`, its size counts as unknown. */
+export function announceStatsOf(
+  run: TorrentRun | null,
+  magnet: MetadataDownload | null,
+): Omit<AnnounceStats, 'uploaded' | 'downloaded'> {
   // A seeder asks for peers too, because it must dial the leechers that came first or cannot reach it.
-  const peersWanted = Math.max(0, TARGET_PEER_COUNT - peers.size)
-  const bytesLeft = bytesLeftToAnnounce(run)
-  return {
-    uploaded: uploadedBytes,
-    downloaded: downloadedBytes,
-    left: bytesLeft,
-    isPartialSeed: hasAllWantedPieces && bytesLeft > 0,
-    peersWanted,
-  }
+  const peersWanted = Math.max(
+    0,
+    TARGET_PEER_COUNT - (run?.torrent.peers.size ?? magnet?.connections.size ?? 0),
+  )
+  const left = run === null ? BYTES_LEFT_IF_SIZE_UNKNOWN : bytesLeftToAnnounce(run)
+  return { left, isPartialSeed: run?.torrent.hasAllWantedPieces === true && left > 0, peersWanted }
 }
 
 /** True if the torrent lacks its metadata, or lacks pieces that no peer is sending. */
@@ -74,7 +67,7 @@ type PeerDiscoveryOptions = Pick<
   readonly record: TorrentRecord
   readonly isPrivate: boolean
   readonly needsPeers: () => boolean
-  readonly onPeers: (source: PeerDiscoverySource, peers: readonly Candidate[]) => void
+  readonly onPeers: (source: PeerDiscoverySource, peers: readonly Candidate[], areSeeds?: boolean) => void
   /** Called when a tracker's status changes. */
   readonly onTrackerStatusChange: () => void
 }
@@ -171,7 +164,7 @@ export function startPeerDiscovery(context: SessionContext, options: PeerDiscove
     peerId: peerManager.peerId,
     ...lists(),
     private: isPrivate,
-    onPeers: (peers) => onPeers('tracker', peers),
+    onPeers: (peers, areSeeds) => onPeers('tracker', peers, areSeeds),
     onTrackerStatusChange() {
       onTrackerStatusChange()
       for (const subscription of dhtSubscriptions)

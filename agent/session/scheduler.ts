@@ -11,23 +11,36 @@ import type { TorrentHandle } from './torrent-handle.ts'
 
 const queueOrderOf = ({ record }: TorrentHandle): number => record.queueOrder ?? record.addedAt
 
+/** Dormant torrents take turns, so that a tick costs the same in a library of any size. */
+const DORMANT_TORRENTS_PER_TICK = 25
+
 export class TorrentScheduler {
   private readonly session: Session
   private lastQueueOrder = 0
   /** True if the queue had a limit when it was last planned. */
   private wasQueueLimited = false
+  private wereSeedsLimited = false
+  /** The torrents that have not had their turn in this round. */
+  private round: Iterator<TorrentHandle> = [].values()
 
   constructor(session: Session) {
     this.session = session
   }
 
   tick(): void {
-    const { context, torrents } = this.session
+    const { context, torrents, indexes } = this.session
     const nowMs = context.now()
     const dhtNodes = context.dht?.countGoodNodes() ?? null
-    for (const entry of torrents.values()) {
+    const entries = new Set(indexes.awake)
+    for (let i = 0; i < DORMANT_TORRENTS_PER_TICK; i++) {
+      const { value } = this.round.next()
+      if (value === undefined) this.round = torrents.values()
+      else entries.add(value)
+    }
+    const roundMs = Math.floor((2 * torrents.size) / DORMANT_TORRENTS_PER_TICK) * 1000
+    for (const entry of entries) {
       const isDiscoverable = this.isDiscoverable(entry.toStatusRow(), dhtNodes)
-      entry.tick(nowMs, isDiscoverable)
+      entry.tick(nowMs, isDiscoverable, roundMs)
       const row = entry.toStatusRow()
       context.hooks.reportProblem(entry, row.problem, nowMs)
       if (entry.record.datasetRole === null) this.applySeedingRules(entry, row, isDiscoverable, nowMs)
@@ -93,7 +106,10 @@ export class TorrentScheduler {
     const isLimited = queue.maxDownloads !== null || queue.maxSeeds !== null
     if (!isLimited && !this.wasQueueLimited) return []
     this.wasQueueLimited = isLimited
-    const entries = this.listInQueueOrder()
+    // Dormant torrents are seeds, so only a limit on seeds concerns them.
+    const includesDormant = this.wereSeedsLimited || queue.maxSeeds !== null
+    this.wereSeedsLimited = queue.maxSeeds !== null
+    const entries = this.listInQueueOrder(includesDormant ? undefined : this.session.indexes.awake)
     const statuses = assignSlots(entries.map(queueEntryOf), queue)
     return entries.filter((entry, i) => entry.setQueueStatus(statuses[i]!))
   }
@@ -129,8 +145,10 @@ export class TorrentScheduler {
     await Promise.all(saved)
   }
 
-  private listInQueueOrder(): TorrentHandle[] {
-    return [...this.session.torrents.values()].sort((a, b) => queueOrderOf(a) - queueOrderOf(b))
+  private listInQueueOrder(
+    entries: Iterable<TorrentHandle> = this.session.torrents.values(),
+  ): TorrentHandle[] {
+    return [...entries].sort((a, b) => queueOrderOf(a) - queueOrderOf(b))
   }
 }
 

@@ -21,20 +21,24 @@ import {
   mergeNewWebSeeds,
   RECORD_DEFAULTS,
   type TorrentRecord,
+  withSeedingTimes,
 } from './state/state-store.ts'
 import { summarizeKeptFiles } from './status.ts'
-import { TorrentHandle } from './torrent-handle.ts'
+import { TorrentHandle, type TorrentIndexes } from './torrent-handle.ts'
 
 /** Interval at which the rate limits, the queue and the seeding goals are reevaluated, in milliseconds. */
 const TICK_INTERVAL_MS = 1000
 /** Interval between saves of the transfer counters, in milliseconds. */
 const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
+const SAVE_SEEDING_TIMES_INTERVAL_MS = 3_600_000
 /**
  * Every `FILE_SCAN_INTERVAL_MS`, up to `FILES_PER_SCAN` files of running torrents are checked for changes by
  * other programs.
  */
 const FILE_SCAN_INTERVAL_MS = 2000
 const FILES_PER_SCAN = 100
+/** A dormant torrent counts as at least this many files, because waking it checks them anyway. */
+const MIN_FILES_PER_DORMANT_TORRENT = 10
 const MAX_TORRENTS = 100_000
 
 /** The fields of a new torrent's record that differ from the defaults. `folder` is its destination. */
@@ -53,6 +57,7 @@ type AddOptions = {
 
 export class Session {
   readonly torrents = new Map<string, TorrentHandle>()
+  readonly indexes: TorrentIndexes = { awake: new Set(), hybrids: new Map() }
   readonly settingsStore: SettingsStore
   readonly scheduler: TorrentScheduler = new TorrentScheduler(this)
   readonly allowedPaths: AllowedPaths
@@ -85,20 +90,29 @@ export class Session {
     const all = await recordStore.loadAll((path, reason) =>
       log.error({ path, reason }, 'cannot load a torrent'),
     )
+    const times = await recordStore.loadSeedingTimes()
     for (const record of all) {
       const bytes = await recordStore.readTorrentFile(record.infoHash)
+      let entry: TorrentHandle | undefined
       try {
         const contents =
           bytes === null ? null : readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS).file!.contents
-        const entry = new TorrentHandle({ ...record, ...overrides }, contents, this.context)
+        entry = new TorrentHandle(
+          { ...withSeedingTimes(record, times), ...overrides },
+          contents,
+          this.context,
+          this.indexes,
+        )
         await entry.fileManager?.loadOwnershipLedger()
         this.torrents.set(record.infoHash, entry)
       } catch (error) {
+        await entry?.stopPermanently()
         log.error({ torrent: record.name, reason: (error as Error).message }, 'cannot load a torrent')
       }
     }
     this.scheduler.planQueue()
     this.intervalTimers.push(setInterval(() => this.tick(), TICK_INTERVAL_MS))
+    this.intervalTimers.push(setInterval(() => void this.saveSeedingTimes(), SAVE_SEEDING_TIMES_INTERVAL_MS))
     this.intervalTimers.push(setInterval(() => void this.saveTransferCounters(), SAVE_COUNTERS_INTERVAL_MS))
     // Finish removals that a crash interrupted. They delete only files that the agent created, even if
     // `--adopted` was given, because the user may have added files since.
@@ -115,15 +129,28 @@ export class Session {
   private async scanForChangedFiles(): Promise<void> {
     if (this.torrentsToScan.length === 0) this.torrentsToScan = [...this.torrents.values()].reverse()
     for (let filesLeft = FILES_PER_SCAN; filesLeft > 0 && this.torrentsToScan.length > 0; ) {
-      const checked = await this.torrentsToScan.at(-1)!.scanFilesForChanges(filesLeft)
-      if (checked < filesLeft) this.torrentsToScan.pop()
-      filesLeft -= checked
+      const entry = this.torrentsToScan.at(-1)!
+      const isDormant = !this.indexes.awake.has(entry)
+      const checked = await entry.scanFilesForChanges(filesLeft)
+      if (checked < filesLeft || isDormant) this.torrentsToScan.pop()
+      filesLeft -= Math.max(checked, isDormant ? MIN_FILES_PER_DORMANT_TORRENT : 0)
     }
     if (!this.isStopped) this.fileScanTimer!.refresh()
   }
 
   private async saveTransferCounters(): Promise<void> {
-    for (const entry of this.torrents.values()) await entry.saveTransferCounters()
+    for (const entry of [...this.indexes.awake]) await entry.saveTransferCounters()
+  }
+
+  private async saveSeedingTimes(): Promise<void> {
+    const { recordStore, now, log } = this.context
+    const times = Array.from(this.torrents.values(), ({ record, activity }) => {
+      const { seedingSeconds, idleSeconds } = activity.fieldsToSave(now())
+      return [record.infoHash, [record.addedAt, seedingSeconds, idleSeconds]]
+    })
+    await recordStore
+      .saveSeedingTimes(Object.fromEntries(times))
+      .catch(({ message }: Error) => log.warn(message))
   }
 
   /**
@@ -156,7 +183,7 @@ export class Session {
     if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, record, options)
     if (this.torrents.size >= MAX_TORRENTS)
       throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
-    const entry = new TorrentHandle(record, file?.contents ?? null, this.context)
+    const entry = new TorrentHandle(record, file?.contents ?? null, this.context, this.indexes)
     entry.hashingStartedAtMs = options.hashingStartedAtMs ?? null
     if (options.importedFiles) fillLedgerWithImportedFiles(entry.fileManager!.ledger, options.importedFiles)
     // Register the torrent before the first await, so that concurrent `add` commands create it only once.
@@ -184,7 +211,8 @@ export class Session {
       keys.includes(record.infoHash) ||
       (v1 === undefined && record.infoHashV2 === v2) ||
       (v2 === undefined && record.infoHashV2 !== null && contents?.infoHashV1?.toHex() === v1)
-    const all = [...this.torrents.values()].filter(matches)
+    const candidates = keys.flatMap((key = '') => [this.torrents.get(key), this.indexes.hybrids.get(key)])
+    const all = [...new Set(candidates)].filter((entry) => entry !== undefined).filter(matches)
     return all.sort((a, b) => Number(a.contents === null) - Number(b.contents === null))
   }
 
@@ -325,7 +353,8 @@ export class Session {
     'downBytesPerSecond' | 'upBytesPerSecond' | 'downLimit' | 'upLimit' | 'alternative'
   > {
     let [down, up] = [0, 0]
-    for (const row of this.torrentRows()) {
+    for (const entry of this.indexes.awake) {
+      const row = entry.toStatusRow()
       down += row.downBytesPerSecond
       up += row.upBytesPerSecond
     }
@@ -349,7 +378,11 @@ export class Session {
     this.context.hooks.stop()
     for (const timer of this.intervalTimers) clearInterval(timer)
     clearTimeout(this.fileScanTimer)
-    await Promise.all([...this.torrents.values()].map((entry) => entry.stopPermanently()))
+    const stopAll = (entries: Iterable<TorrentHandle>) =>
+      Array.from(entries, (entry) => entry.stopPermanently())
+    // Save all state before the `stopped` announces of the dormant torrents compete with it.
+    await Promise.all([this.saveSeedingTimes(), ...stopAll(this.indexes.awake)])
+    await Promise.all(stopAll(this.torrents.values()))
     await this.lastQueuedRemoval
   }
 }

@@ -2,10 +2,17 @@
 // deletes files while the torrent is closed. The ownership rules are in agent/storage/ownership/.
 
 import { basename, join, sep } from 'node:path'
+import { crc32 } from 'node:zlib'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
-import { directoryIdOf, exists, statRegularFile } from '../storage/fs/file-state.ts'
+import {
+  directoryIdOf,
+  exists,
+  isFileStatUnchanged,
+  statRegularFile,
+  statRegularFiles,
+} from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
@@ -22,6 +29,7 @@ import {
   type StoreOptions,
   type TorrentFilesOptions,
 } from '../storage/store.ts'
+import { hasBit } from '../torrent/state/bitfield.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import type { SessionContext } from './context.ts'
 import type { TorrentRecord } from './state/state-store.ts'
@@ -36,6 +44,12 @@ export type OwningTorrent = {
 }
 
 export type FileOperationControls = Pick<TorrentFilesOptions, 'signal' | 'progress'>
+
+/** Waking reads the metadata of every file while a peer waits, so a torrent with more files stays open. */
+const MAX_FILES_OF_DORMANT_TORRENT = 1000
+
+const describeFile = (file: FileState | null): string | null =>
+  file && `${file.inodeAndBirthTime} ${file.sizeBytes} ${file.ctimeNs}`
 
 export class TorrentFiles {
   readonly ledger: OwnershipLedger
@@ -108,6 +122,36 @@ export class TorrentFiles {
   /** Returns the bitfield of verified pieces from the resume data, or null if there is no resume data. */
   async loadSavedBitfield(): Promise<Uint8Array | null> {
     return (await loadResumeData(this.ledger.contents, this.resumeDataPath))?.have ?? null
+  }
+
+  /**
+   * Returns the bitfield and the files' fingerprint if the resume data has all pieces and no file has changed
+   * since it was saved. Otherwise, or if the torrent has too many files to be dormant, returns null.
+   */
+  async checkCompleteAndUnchanged(): Promise<{ have: Uint8Array; fingerprint: number } | null> {
+    const { contents, files, hasFinalPaths, isUncheckedSinceLoad } = this.ledger
+    if (!hasFinalPaths || contents.files.length > MAX_FILES_OF_DORMANT_TORRENT) return null
+    if (files.some(({ dirty, transfer }) => transfer || (dirty && isUncheckedSinceLoad))) return null
+    const saved = await loadResumeData(contents, this.resumeDataPath)
+    if (saved === null || saved.unverifiedFiles.size > 0) return null
+    for (let piece = 0; piece < contents.piecesCount; piece++) if (!hasBit(saved.have, piece)) return null
+    const stats = await this.statFiles()
+    const isUnchanged = contents.files.every(
+      ({ padding }, file) => padding || isFileStatUnchanged(saved.fileStats[file]!, stats[file]!),
+    )
+    return isUnchanged ? { have: saved.have, fingerprint: await this.fingerprint(stats) } : null
+  }
+
+  /** Returns a checksum of the files' metadata, by default of the current one. */
+  async fingerprint(stats?: readonly (FileState | null)[]): Promise<number> {
+    return crc32((stats ?? (await this.statFiles())).map(describeFile).join())
+  }
+
+  private statFiles(): Promise<(FileState | null)[]> {
+    const { ledger } = this
+    return statRegularFiles(
+      ledger.contents.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))),
+    )
   }
 
   /** Returns a file's path below the download directory, with `/` as separator, once it is known. */
@@ -229,9 +273,7 @@ export async function fileMetadataFingerprint(
 ): Promise<string> {
   const describe = async (path: string, index: number): Promise<string | null> => {
     const file = states === undefined ? await statRegularFile(path) : states[index]!
-    return file === null
-      ? await directoryIdOf(path)
-      : `${file.inodeAndBirthTime} ${file.sizeBytes} ${file.ctimeNs}`
+    return describeFile(file) ?? (await directoryIdOf(path))
   }
   return (await Promise.all(paths.map(describe))).join()
 }

@@ -1,5 +1,5 @@
-// One torrent in the session. It owns the torrent's persisted state, its event loop while it runs, and its
-// peer discovery. Private torrents are announced only to their own trackers (BEP 27). It has no timers; the
+// One torrent in the session: a state machine (phase.ts) with the torrent's persisted state and its peer
+// discovery. Private torrents are announced only to their own trackers (BEP 27). It has no timers; the
 // session drives periodic work.
 
 import type {
@@ -14,6 +14,7 @@ import type {
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
+import { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun, TorrentRunCallbacks } from '../engine/torrent-loop.ts'
 import { DataUnavailableError } from '../storage/guard/errors.ts'
@@ -29,6 +30,7 @@ import {
   startPeerDiscovery,
   startPeriodicScrape,
 } from './peer-sources.ts'
+import { type Checking, type Failed, type Phase, STOPPED } from './phase.ts'
 import { TorrentActivity } from './policy/activity.ts'
 import { NOT_IN_QUEUE, type QueueStatus } from './policy/queue.ts'
 import {
@@ -73,8 +75,16 @@ type PriorityChanges = Pick<Extract<Command, { command: 'prioritize' }>, 'files'
 type KnownMetadata = Contents &
   Partial<Pick<Metainfo, 'pieceLayers' | 'nodes' | 'comment' | 'createdBy' | 'createdAtMs'>>
 
-/** The saved seeding time of an idle torrent is at most this many seconds behind. */
-const SAVE_SEEDING_TIME_AFTER_SECONDS = 3600
+/** A complete torrent becomes dormant this long after it last had a peer or a stream. */
+const DORMANT_AFTER_SECONDS = 30
+
+/** The session's indexes, which each torrent keeps up to date. */
+export type TorrentIndexes = {
+  /** The torrents that are not dormant. */
+  readonly awake: Set<TorrentHandle>
+  /** Hybrid torrents by each of their info-hashes, truncated to 40 hex digits. */
+  readonly hybrids: Map<string, TorrentHandle>
+}
 
 export class TorrentHandle {
   record: TorrentRecord
@@ -90,6 +100,8 @@ export class TorrentHandle {
   readonly eventLog: EventLog
   readonly activity: TorrentActivity
   private readonly context: SessionContext
+  private readonly indexes: TorrentIndexes
+  private phase: Phase = STOPPED
   private queueStatus: QueueStatus = NOT_IN_QUEUE
   /** Why the move out of the incomplete directory failed, or null. The torrent seeds where it is. */
   private finalMoveError: string | null = null
@@ -97,25 +109,7 @@ export class TorrentHandle {
   private isFinishingDownload = false
   /** True if the completion hook has failed. It runs again after `resume` or a restart. */
   private hasHookFailed = false
-  private lastSavedSeedingSeconds: number
-  private runningTorrent: TorrentRun | null = null
-  /** The metadata download, which runs while only the info-hash is known. */
-  private metadataDownload: MetadataDownload | null = null
   private peerDiscovery: PeerDiscovery | null = null
-  /** Set while the files are being checked or moved. Aborting it cancels the operation. */
-  private fileOperationAborter: AbortController | null = null
-  /** Progress of the running file check or move, from 0 to 1. */
-  private checkProgress = 0
-  /** The missing or changed files that stopped the torrent, with fingerprints to detect their restoration. */
-  private unavailableFiles: {
-    readonly paths: readonly string[]
-    readonly fingerprintAtFailure: string
-    lastFingerprint?: string
-  } | null = null
-  /** True if another program has changed a file of the running torrent. The next file scan restarts it. */
-  private filesChangedExternally = false
-  /** The error that stops the torrent, or null if there is none. */
-  private errorMessage: string | null = null
   /** Upload limit of a reached seeding goal with the action `slow`, in bytes per second, or null. */
   private slowSeedingLimit: number | null = null
   private cachedStatusRow: TorrentRow | null = null
@@ -130,22 +124,80 @@ export class TorrentHandle {
   private pendingRecheck: { readonly overwrite: boolean } | null
   /** True if the torrent must be reopened to check or move its files, whether it is running or paused. */
   private needsReopen: boolean
-  /** Bytes downloaded plus uploaded since the torrent started, when its counters were last saved. */
-  private lastSavedTransferBytes = 0
   /** Tail of the queue that serializes lifecycle operations. */
   private lastLifecycleTask: Promise<void> = Promise.resolve()
 
-  constructor(record: TorrentRecord, contents: KnownMetadata | null, context: SessionContext) {
+  constructor(
+    record: TorrentRecord,
+    contents: KnownMetadata | null,
+    context: SessionContext,
+    indexes: TorrentIndexes,
+  ) {
     this.record = record
     this.contents = contents
     this.context = context
+    this.indexes = indexes
     this.eventLog = new EventLog(context.now)
     this.activity = new TorrentActivity(record)
-    this.lastSavedSeedingSeconds = record.seedingSeconds
     // Repeat an interrupted `verify`, but without `--overwrite`: the user may have edited the files since.
     this.pendingRecheck = record.verifying ? { overwrite: false } : null
     this.needsReopen = contents !== null && record.previousFolders.length > 0
     this.fileManager = contents === null ? null : new TorrentFiles(this, context)
+    this.updateIndexes()
+  }
+
+  private enter(phase: Phase): void {
+    this.phase = phase
+    this.cachedStatusRow = null
+    this.updateIndexes()
+  }
+
+  private updateIndexes(): void {
+    const { awake, hybrids } = this.indexes
+    if (this.phase.kind === 'dormant' || this.isStoppedPermanently) awake.delete(this)
+    else awake.add(this)
+    const { infoHash, infoHashV2 } = this.record
+    const v1 = infoHashV2 === null ? infoHash : (this.contents?.infoHashV1?.toHex() ?? infoHash)
+    for (const key of [v1, infoHashV2?.slice(0, infoHash.length) ?? infoHash])
+      if (this.isStoppedPermanently) hybrids.delete(key)
+      else if (key !== infoHash) hybrids.set(key, this)
+  }
+
+  /** The phase that handles peers. */
+  private get peerPhase(): Phase {
+    return this.phase.kind === 'checking' ? this.phase.previous : this.phase
+  }
+
+  private get runningTorrent(): TorrentRun | null {
+    return this.phase.kind === 'running' ? this.phase.run : null
+  }
+
+  private get metadataDownload(): MetadataDownload | null {
+    return this.peerPhase.kind === 'metadata' ? this.peerPhase.download : null
+  }
+
+  /** Also true while the torrent wakes, unless its files must be hashed. */
+  private get isDormant(): boolean {
+    return this.peerPhase.kind === 'dormant' && !(this.phase.kind === 'checking' && this.phase.progress > 0)
+  }
+
+  private get errorMessage(): string | null {
+    return 'error' in this.phase ? this.phase.error : null
+  }
+
+  private get unavailableFiles() {
+    return (this.phase.kind === 'failed' && this.phase.unavailableFiles) || null
+  }
+
+  /** Runs `task` after all earlier lifecycle operations. */
+  private enqueue<T>(task: () => Promise<T>): Promise<T> {
+    const done = this.lastLifecycleTask.then(task)
+    this.lastLifecycleTask = done.then(() => {}).catch(() => {})
+    return done
+  }
+
+  private abortCheck(): void {
+    if (this.phase.kind === 'checking') this.phase.aborter.abort()
   }
 
   /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two, and a dataset a secret one. */
@@ -182,20 +234,59 @@ export class TorrentHandle {
    * state. After a stop, no more data is transferred, but trackers may still be contacted.
    */
   startOrStopAsConfigured(): Promise<void> {
-    if (this.isStoppedPermanently) this.fileOperationAborter?.abort()
-    this.lastLifecycleTask = this.lastLifecycleTask.then(async () => {
-      if (this.needsReopen && this.runningTorrent !== null)
-        await this.closeRunningTorrent(this.runningTorrent)
+    if (this.isStoppedPermanently) this.abortCheck()
+    return this.enqueue(async () => {
+      if (this.needsReopen) await this.close()
       if (this.contents === null && this.shouldRun) this.startMetadataDownload()
       else if (
         (this.shouldRun || ((this.needsReopen || this.needsFirstCheck) && !this.isStoppedPermanently)) &&
-        this.runningTorrent === null
+        this.runningTorrent === null &&
+        !this.isDormant &&
+        !(await this.sleepIfUnchanged())
       )
         await this.checkFilesAndStart(this.contents!)
       if (!this.shouldRun) await this.stopTransfers()
       this.cachedStatusRow = null
     })
-    return this.lastLifecycleTask
+  }
+
+  /** Becomes dormant if the torrent is complete and idle, and its files match the resume data. */
+  private async sleepIfUnchanged(): Promise<boolean> {
+    const maySleep = (): boolean =>
+      this.shouldRun &&
+      !this.needsReopen &&
+      this.pendingRecheck === null &&
+      this.record.completedAt !== null &&
+      this.record.completedEvent === 'done' &&
+      !this.hasTemporaryPaths &&
+      (this.runningTorrent?.isIdleSeed ?? this.phase === STOPPED)
+    const found = maySleep() ? await this.fileManager!.checkCompleteAndUnchanged() : null
+    if (found === null || !maySleep()) return false
+    const { runningTorrent: run, context, contents, record } = this
+    const listener = new DormantTorrent(
+      this.peerDiscovery?.infoHashes ?? this.infoHashes,
+      this,
+      context.peerManager,
+    )
+    context.peerManager.connectionManager.register(listener)
+    this.bitfieldWhenStopped = found.have
+    this.enter({ kind: 'dormant', listener, fingerprint: found.fingerprint })
+    if (run === null) this.startSeekingPeers(contents!, listener.infoHashes)
+    else {
+      const hasNews = run.torrent.uploadedBytes + run.torrent.downloadedBytes + record.recentPeers.length > 0
+      await Promise.all([hasNews && this.saveRun(run), context.peerManager.closeTorrent(run)])
+    }
+    this.tick(context.now(), run !== null)
+    return true
+  }
+
+  /** Opens a dormant torrent. Resolves with the running torrent, or with null if it does not run. */
+  wake(): Promise<TorrentRun | null> {
+    return this.enqueue(async () => {
+      if (this.isDormant && this.shouldRun) await this.checkFilesAndStart(this.contents!)
+      if (this.phase.kind === 'running') this.phase.secondsUntilDormant = DORMANT_AFTER_SECONDS
+      return this.runningTorrent
+    })
   }
 
   /**
@@ -219,15 +310,23 @@ export class TorrentHandle {
     return status.isQueued !== isQueued && this.errorMessage === null
   }
 
-  /** Updates the activity times, and continues the work that follows a download. */
-  tick(nowMs: number, isDiscoverable: boolean): void {
-    const run = this.runningTorrent
+  /**
+   * Updates the activity times, and continues the work that follows a download. A torrent that is not dormant
+   * needs a call every second. For others, `intervalMs` is the longest expected time between calls.
+   */
+  tick(nowMs: number, isDiscoverable: boolean, intervalMs = 0): void {
+    const { runningTorrent: run, isDormant, phase } = this
     const hasChanged = this.activity.update(nowMs, {
-      isRunning: run !== null || this.metadataDownload !== null,
-      isSeeding: run?.isComplete === true && this.context.network.isUp,
+      isRunning: isDormant || run !== null || this.metadataDownload !== null,
+      isSeeding: (isDormant || run?.isComplete === true) && this.context.network.isUp,
       isDiscoverable,
+      intervalMs,
       ...transferTotalsOf(this.record, run),
     })
+    if (phase.kind === 'running' && (!phase.run.isIdleSeed || phase.secondsUntilDormant-- === 0)) {
+      phase.secondsUntilDormant = DORMANT_AFTER_SECONDS
+      if (phase.run.isIdleSeed) void this.enqueue(async () => this.phase === phase && this.sleepIfUnchanged())
+    }
     if (hasChanged) this.cachedStatusRow = null
     if (this.hasTemporaryPaths ? run?.isComplete : this.awaitsHook) void this.finishDownload()
   }
@@ -293,9 +392,8 @@ export class TorrentHandle {
    */
   async pause(stoppedByGoal = this.record.stoppedByGoal): Promise<void> {
     const saved = this.updateRecord({ paused: true, forced: false, stoppedByGoal })
-    if (!this.needsReopen) this.fileOperationAborter?.abort()
-    if (this.unavailableFiles !== null) this.errorMessage = null
-    this.unavailableFiles = null
+    if (!this.needsReopen) this.abortCheck()
+    if (this.unavailableFiles !== null) this.enter(STOPPED)
     await Promise.all([saved, this.startOrStopAsConfigured()])
   }
 
@@ -319,13 +417,18 @@ export class TorrentHandle {
   /**
    * Checks up to `limit` files for changes by other programs, and restarts the torrent if there are any.
    * Returns the number of checked files, which is less than `limit` when the torrent's last file was reached.
+   * A dormant torrent checks all of its files at once.
    */
   async scanFilesForChanges(limit: number): Promise<number> {
-    const { runningTorrent, unavailableFiles } = this
-    if (runningTorrent !== null) {
-      const checked = await runningTorrent.scanForChangedFiles(limit)
-      if (this.filesChangedExternally && this.runningTorrent === runningTorrent) this.restart()
+    const { phase, unavailableFiles } = this
+    if (phase.kind === 'running') {
+      const checked = await phase.run.scanForChangedFiles(limit)
+      if (phase.run.hasChangedFiles && this.phase === phase) this.restart()
       return checked
+    }
+    if (phase.kind === 'dormant') {
+      if ((await this.fileManager!.fingerprint()) !== phase.fingerprint) void this.wake()
+      return this.contents!.files.length
     }
     if (unavailableFiles === null) return 0
     const fingerprint = await fileMetadataFingerprint(unavailableFiles.paths)
@@ -364,7 +467,7 @@ export class TorrentHandle {
       folder === current &&
       previousFolders.length === 0 &&
       finalFolder === null &&
-      this.fileOperationAborter === null
+      this.phase.kind !== 'checking'
     )
       return []
     return await this.runWithTorrentClosed((files, operation) =>
@@ -436,11 +539,12 @@ export class TorrentHandle {
   private async runWithTorrentClosed<T>(
     work: (files: TorrentFiles, operation: FileOperationControls) => Promise<T>,
   ): Promise<T> {
-    const done = this.lastLifecycleTask.then(async () => {
+    const done = this.enqueue(async () => {
       if (this.isStoppedPermanently) throw agentStoppingError()
+      const closed = this.close()
       const operation = this.beginFileOperation()
       try {
-        if (this.runningTorrent !== null) await this.closeRunningTorrent(this.runningTorrent)
+        await closed
         return await work(this.fileManager!, operation)
       } catch (error) {
         const { aborted } = operation.signal
@@ -449,10 +553,9 @@ export class TorrentHandle {
           : (error as Error).message
         throw error instanceof CommandError ? error : new CommandError('impossible', reason)
       } finally {
-        this.fileOperationAborter = null
+        this.enter(STOPPED)
       }
     })
-    this.lastLifecycleTask = done.then(() => {}).catch(() => {})
     try {
       return await done
     } finally {
@@ -460,28 +563,28 @@ export class TorrentHandle {
     }
   }
 
-  /**
-   * Puts the torrent in the `checking` state for a file check or move, and returns the abort signal and
-   * progress callback for it. The caller ends that state by clearing the abort controller.
-   */
+  /** Enters the `checking` phase, and returns its abort signal and progress callback. */
   private beginFileOperation(): Required<FileOperationControls> {
-    this.fileOperationAborter = new AbortController()
-    this.checkProgress = 0
-    this.errorMessage = null
-    this.unavailableFiles = null
-    this.cachedStatusRow = null
+    const phase: Checking = {
+      kind: 'checking',
+      aborter: new AbortController(),
+      progress: 0,
+      previous: this.phase,
+    }
+    this.enter(phase)
     return {
-      signal: this.fileOperationAborter.signal,
+      signal: phase.aborter.signal,
       progress: (count, all) => {
-        this.checkProgress = count / all
+        phase.progress = count / all
       },
     }
   }
 
   /** Restricts the peers of a torrent that belongs to a dataset. */
-  private readonly admitsPeer = (address: string): boolean =>
-    this.record.datasetRole === null ||
-    this.context.datasetAccess.admitsPeer(this.record.datasetRole, address)
+  admitsPeer(address: string): boolean {
+    const { datasetRole } = this.record
+    return datasetRole === null || this.context.datasetAccess.admitsPeer(datasetRole, address)
+  }
 
   private get shouldRun(): boolean {
     return !this.isStoppedPermanently && !this.record.paused && !this.queueStatus.isQueued
@@ -492,9 +595,8 @@ export class TorrentHandle {
     if (this.metadataDownload !== null) return
     const { infoHash, infoHashV2, link } = this.record
     const isV2 = infoHashV2?.startsWith(infoHash) === true
-    this.errorMessage = null
-    this.metadataDownload = this.context.peerManager.startMetadataDownload({
-      admitsPeer: this.admitsPeer,
+    const download = this.context.peerManager.startMetadataDownload({
+      admitsPeer: (address) => this.admitsPeer(address),
       infoHashV1: isV2 ? null : Uint8Array.fromHex(infoHash),
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
       events: {
@@ -502,9 +604,10 @@ export class TorrentHandle {
         onInvalidMetadata: (reason) => this.markFailed(new Error(reason)),
       },
     })
+    this.enter({ kind: 'metadata', download, error: null })
     this.startDiscovery(false)
-    this.metadataDownload.addPeerCandidates('manual', peersInMagnetLink(link))
-    void fetchExactSource(link, this.context, this.metadataDownload.signal, (reason) =>
+    download.addPeerCandidates('manual', peersInMagnetLink(link))
+    void fetchExactSource(link, this.context, download.signal, (reason) =>
       this.eventLog.add('source-error', reason),
     ).then((found) => found && this.onMetadata(found))
   }
@@ -533,12 +636,8 @@ export class TorrentHandle {
     return this.setMetadata(contents, bytes, () => {
       // Stop peer discovery, so that it restarts with the trackers of the .torrent file. A private torrent
       // also drops the peers found so far (BEP 27).
-      this.peerDiscovery?.stop()
-      this.peerDiscovery = null
-      if (contents.private && this.metadataDownload !== null) {
-        this.context.peerManager.stopMetadataDownload(this.metadataDownload)
-        this.metadataDownload = null
-      }
+      this.stopDiscovery()
+      if (contents.private) this.stopMetadataDownload()
       return { ...mergeTorrentFileUrls(this.record, found, replaceTrackers), ...changed }
     })
   }
@@ -553,13 +652,12 @@ export class TorrentHandle {
     accepted: () => Partial<TorrentRecord>,
   ): Promise<boolean> {
     if (this.contents !== null) return Promise.resolve(false)
-    const done = this.lastLifecycleTask.then(async () => {
+    return this.enqueue(async () => {
       if (this.contents !== null || this.isStoppedPermanently) return false
       await this.context.recordStore.saveTorrentFile(this.record.infoHash, torrent)
       const { link, paused, untilMetadata } = this.record
       this.contents = contents
       this.fileManager = new TorrentFiles(this, this.context)
-      this.errorMessage = null
       this.context.log.info({ torrent: contents.name }, 'metadata received')
       this.eventLog.add('metadata')
       const saved = this.updateRecord({
@@ -569,13 +667,12 @@ export class TorrentHandle {
         infoHashV2: contents.infoHashV2?.toHex() ?? null,
         ...accepted(),
       })
+      this.updateIndexes()
       // Start the torrent without awaiting it: the start is queued behind this task and would deadlock.
       void this.startOrStopAsConfigured()
       await saved
       return true
     })
-    this.lastLifecycleTask = done.then(() => {}).catch(() => {})
-    return done
   }
 
   /** Saves the piece layers of a v2 torrent. They complete the .torrent file for restarts and exports. */
@@ -590,12 +687,21 @@ export class TorrentHandle {
       .catch(() => {})
   }
 
-  private async stopTransfers(): Promise<void> {
+  private stopMetadataDownload(): void {
+    if (this.phase.kind !== 'metadata') return
+    this.context.peerManager.stopMetadataDownload(this.phase.download)
+    this.enter(STOPPED)
+  }
+
+  private stopDiscovery(): void {
     this.peerDiscovery?.stop()
     this.peerDiscovery = null
-    if (this.metadataDownload !== null) this.context.peerManager.stopMetadataDownload(this.metadataDownload)
-    this.metadataDownload = null
-    if (this.runningTorrent !== null) await this.closeRunningTorrent(this.runningTorrent)
+  }
+
+  private async stopTransfers(): Promise<void> {
+    this.stopDiscovery()
+    this.stopMetadataDownload()
+    await this.close()
     if (this.isStoppedPermanently) return
     this.eventLog.add(this.record.paused ? 'paused' : 'queued')
     this.bitfieldWhenStopped ??= (await this.fileManager?.loadSavedBitfield()) ?? null
@@ -610,12 +716,11 @@ export class TorrentHandle {
   }
 
   private async checkFilesAndStart(contents: KnownMetadata): Promise<void> {
-    const { metadataDownload, pendingRecheck } = this
+    const { phase: previous, pendingRecheck } = this
     const files = this.fileManager!
     const operation = this.beginFileOperation()
     this.pendingRecheck = null
     this.needsReopen = false
-    this.filesChangedExternally = false
     try {
       const { previousFolders, folder, finalFolder } = this.record
       if (previousFolders.length > 0) await this.moveFiles(files, folder, operation, finalFolder !== null)
@@ -630,22 +735,18 @@ export class TorrentHandle {
         await this.startRunningTorrent(contents, operation, pendingRecheck)
     } catch (error) {
       if (!files.ledger.hasFinalPaths) files.ledger.files = []
+      await this.close()
       if (operation.signal.aborted) this.pendingRecheck ??= pendingRecheck
-      else this.markFailed(error as Error)
-      if (error instanceof DataUnavailableError)
-        this.unavailableFiles = {
-          paths: error.missingOrChangedPaths,
-          fingerprintAtFailure: await fileMetadataFingerprint(
-            error.missingOrChangedPaths,
-            error.fileStatsAtCheckStart,
-          ),
-        }
+      else if (error instanceof DataUnavailableError) {
+        const { missingOrChangedPaths: paths, fileStatsAtCheckStart } = error
+        const fingerprintAtFailure = await fileMetadataFingerprint(paths, fileStatsAtCheckStart)
+        this.markFailed(error, { unavailableFiles: { paths, fingerprintAtFailure } })
+      } else this.markFailed(error as Error)
     }
+    if (previous.kind === 'metadata') this.context.peerManager.stopMetadataDownload(previous.download)
+    if (this.phase.kind === 'checking') this.enter(STOPPED)
     if (this.record.verifying && this.pendingRecheck === null)
       await this.updateRecordOrLogError({ verifying: false })
-    if (metadataDownload !== null) this.context.peerManager.stopMetadataDownload(metadataDownload)
-    this.metadataDownload = null
-    this.fileOperationAborter = null
   }
 
   private createRunCallbacks(contents: KnownMetadata): TorrentRunCallbacks {
@@ -656,9 +757,6 @@ export class TorrentHandle {
           void this.updateRecordOrLogError({ completedEvent: 'due' })
       },
       logEvent: this.eventLog.add,
-      onFileChanged: () => {
-        this.filesChangedExternally = true
-      },
       onPieceLayers: (pieceLayers) => void this.onPieceLayers({ ...contents, pieceLayers }),
     }
   }
@@ -678,12 +776,12 @@ export class TorrentHandle {
     const { infoHashes, metadataDownload, hashingStartedAtMs, context } = this
     const priorities = this.record.files
     this.hashingStartedAtMs = null
-    this.runningTorrent = await context.peerManager.openTorrent({
+    const run = await context.peerManager.openTorrent({
       ...this.fileManager!.storeOptions,
       ...operation,
       infoHashes,
       contents,
-      admitsPeer: this.admitsPeer,
+      admitsPeer: (address) => this.admitsPeer(address),
       magnet: metadataDownload,
       hashingStartedAtMs,
       folder: this.record.folder,
@@ -700,25 +798,22 @@ export class TorrentHandle {
       events: this.createRunCallbacks(contents),
       onFileNameConflict: (from, to) => this.onFileNameConflict(from, to),
     })
+    const isWaking = this.peerPhase.kind === 'dormant' && run.torrent.hasAllPieces
+    // A dormant torrent that has lost pieces must tell its trackers.
+    if (this.peerPhase.kind === 'dormant' && !isWaking) this.stopDiscovery()
+    this.enter({ kind: 'running', run, savedTransferBytes: 0, secondsUntilDormant: 0 })
+    this.applyRateLimits()
+    applySavedSettings(run, this.record)
     // A `prioritize` command may have arrived while the files were being checked.
     if (this.record.files !== priorities)
-      await this.runningTorrent.setFilePriorities(numericFilePriorities(contents, this.record.files))
+      await run.setFilePriorities(numericFilePriorities(contents, this.record.files))
     // `--overwrite` applies only to the files that existed at the torrent's first start, so clear it now.
     if (this.record.overwrite && this.fileManager!.ledger.hasFinalPaths)
       await this.updateRecordOrLogError({ overwrite: false })
-    if (this.shouldRun) this.eventLog.add('started')
-    this.applyRateLimits()
-    applySavedSettings(this.runningTorrent, this.record)
-    const found =
-      this.runningTorrent.isComplete &&
-      this.runningTorrent.torrent.hasAllPieces &&
-      this.record.completedAt === null
-    if (this.shouldRun) this.startDiscovery(contents.private)
-    if (this.shouldRun) addDhtNodes(this.context, contents)
-    this.runningTorrent.addPeerCandidates('manual', peersInMagnetLink(this.record.link))
-    this.runningTorrent.addPeerCandidates('resume', this.record.recentPeers)
+    if (this.shouldRun && !(isWaking && this.peerDiscovery)) this.startSeekingPeers(contents, infoHashes)
+    const found = run.isComplete && run.torrent.hasAllPieces && this.record.completedAt === null
     // Announce `completed` only for data that was downloaded, not for files that already existed.
-    if (this.runningTorrent.torrent.hasAllPieces && this.record.completedEvent === 'waiting')
+    if (run.torrent.hasAllPieces && this.record.completedEvent === 'waiting')
       await this.updateRecordOrLogError({
         completedEvent: 'done',
         ...(found && { completedAt: this.context.now() }),
@@ -726,54 +821,73 @@ export class TorrentHandle {
     else if (found) await this.onDownloadComplete()
   }
 
-  private markFailed({ message }: Error): void {
-    this.errorMessage = message
-    this.eventLog.add('failed', message)
-    this.context.log.warn({ torrent: this.record.name, reason: this.errorMessage }, 'torrent failed')
+  private startSeekingPeers(contents: KnownMetadata, infoHashes: readonly Uint8Array[]): void {
+    this.eventLog.add('started')
+    this.startDiscovery(contents.private, infoHashes)
+    addDhtNodes(this.context, contents)
+    this.addCandidatePeers('manual', peersInMagnetLink(this.record.link))
+    this.addCandidatePeers('resume', this.record.recentPeers)
   }
 
-  private async closeRunningTorrent(run: TorrentRun): Promise<void> {
-    this.peerDiscovery?.stop()
-    this.peerDiscovery = null
-    this.runningTorrent = null
+  private markFailed({ message }: Error, details: Pick<Failed, 'unavailableFiles'> = {}): void {
+    const { phase } = this
+    this.enter({ ...(phase.kind === 'metadata' ? phase : { kind: 'failed', ...details }), error: message })
+    this.eventLog.add('failed', message)
+    this.context.log.warn({ torrent: this.record.name, reason: message }, 'torrent failed')
+  }
+
+  /** Stops a running or dormant torrent. The phase changes before the first `await`. */
+  private async close(): Promise<void> {
+    const { peerPhase: phase, runningTorrent: run, context } = this
+    if (phase.kind === 'dormant') context.peerManager.connectionManager.unregister(phase.listener)
+    else if (run === null) return
+    this.stopDiscovery()
+    this.enter(STOPPED)
     // Copy the verified pieces and transfer totals before closing, so that the status never shows a decrease.
-    this.bitfieldWhenStopped = run.torrent.have
-    const [totals, nowMs] = [transferTotalsOf(this.record, run), this.context.now()]
-    this.activity.update(nowMs, { ...totals, isRunning: false, isSeeding: false, isDiscoverable: false })
-    const saved = this.updateRecordOrLogError({
+    if (run !== null) this.bitfieldWhenStopped = run.torrent.have
+    const totals = transferTotalsOf(this.record, run)
+    this.activity.update(context.now(), {
       ...totals,
-      ...this.activity.fieldsToSave(nowMs),
-      recentPeers: recentPeersOf(run),
+      isRunning: false,
+      isSeeding: false,
+      isDiscoverable: false,
+      intervalMs: run === null ? Infinity : 0,
     })
-    await this.context.peerManager.closeTorrent(run)
-    await saved
+    // At shutdown, the session saves the times of all dormant torrents in one file.
+    if (run === null && this.isStoppedPermanently) return
+    await Promise.all([this.saveRun(run), run && context.peerManager.closeTorrent(run)])
+  }
+
+  /** Returns the fields of the record that change while the torrent runs. */
+  private countersOf(run: TorrentRun | null): Partial<TorrentRecord> {
+    return {
+      ...transferTotalsOf(this.record, run),
+      ...this.activity.fieldsToSave(this.context.now()),
+      recentPeers: run === null ? [] : recentPeersOf(run),
+    }
+  }
+
+  /** Adds the counters of a run that has ended to the record. */
+  private saveRun(run: TorrentRun | null): Promise<void> {
+    return this.updateRecordOrLogError(this.countersOf(run))
   }
 
   /** Saves the byte totals, the seeding time and the connected peers, to limit the loss in a crash. */
   async saveTransferCounters(): Promise<void> {
-    const { runningTorrent } = this
-    if (runningTorrent === null) return
-    const transferBytes = runningTorrent.torrent.downloadedBytes + runningTorrent.torrent.uploadedBytes
-    const times = this.activity.fieldsToSave(this.context.now())
-    if (
-      transferBytes === this.lastSavedTransferBytes &&
-      times.seedingSeconds < this.lastSavedSeedingSeconds + SAVE_SEEDING_TIME_AFTER_SECONDS
-    )
-      return
-    this.lastSavedTransferBytes = transferBytes
-    this.lastSavedSeedingSeconds = times.seedingSeconds
+    const { phase } = this
+    if (phase.kind !== 'running') return
+    const transferBytes = phase.run.torrent.downloadedBytes + phase.run.torrent.uploadedBytes
+    if (transferBytes === phase.savedTransferBytes) return
+    phase.savedTransferBytes = transferBytes
     // Keep the times in the record, or its next update would save the older ones again.
-    this.record = { ...this.record, ...times }
-    const counted = {
-      ...transferTotalsOf(this.record, runningTorrent),
-      recentPeers: recentPeersOf(runningTorrent),
-    }
-    await this.context.recordStore.save({ ...this.record, ...counted }).catch(() => {})
+    this.record = { ...this.record, ...this.activity.fieldsToSave(this.context.now()) }
+    await this.context.recordStore.save({ ...this.record, ...this.countersOf(phase.run) }).catch(() => {})
   }
 
   /** Stops the torrent for the rest of this process, at removal or agent shutdown. */
   async stopPermanently(): Promise<void> {
     this.isStoppedPermanently = true
+    this.updateIndexes()
     await this.startOrStopAsConfigured()
   }
 
@@ -871,8 +985,10 @@ export class TorrentHandle {
     const { runningTorrent, contents, record } = this
     const at = contents === null ? undefined : nonPadFileIndexes(contents)[file]
     if (contents === null || at === undefined) return null
-    if (runningTorrent === null) throw notRunningError()
-    return streamableFileOf(runningTorrent, contents, record, at)
+    if (runningTorrent === null && !this.isDormant) throw notRunningError()
+    if (record.files[at] === 'skip' && runningTorrent?.torrent.hasAllPieces === false)
+      throw new CommandError('impossible', 'the file is skipped; change its priority first')
+    return streamableFileOf(() => this.wake(), contents, record, at)
   }
 
   /** Returns the .torrent file and its metadata. Rejects while only the info-hash is known. */
@@ -886,19 +1002,30 @@ export class TorrentHandle {
    * Starts peer discovery with all permitted sources. Discovery that is already running continues, unless the
    * torrent's private flag or number of info-hashes has changed.
    */
-  private startDiscovery(isPrivate: boolean): void {
-    const { infoHashes, peerDiscovery: seeking } = this
+  private startDiscovery(isPrivate: boolean, infoHashes: readonly Uint8Array[] = this.infoHashes): void {
+    const { peerDiscovery: seeking } = this
     if (seeking?.isPrivate === isPrivate && seeking.infoHashes.length === infoHashes.length) return
     seeking?.stop()
+    const { uploadedBytes, downloadedBytes } = this.record
     this.peerDiscovery = startPeerDiscovery(this.context, {
       infoHashes,
       isPrivate,
       record: this.record,
       completed: this.needsCompletedAnnounce,
       onCompletedAcknowledged: () => this.updateRecordOrLogError({ completedEvent: 'done' }),
-      stats: () => announceStatsOf(this.runningTorrent, this.metadataDownload?.connections.size ?? 0),
-      needsPeers: () => needsPeers(this.runningTorrent),
-      onPeers: (source, peers) => this.addCandidatePeers(source, peers),
+      stats: () => {
+        const totals = transferTotalsOf(this.record, this.runningTorrent)
+        return {
+          ...announceStatsOf(this.runningTorrent, this.metadataDownload),
+          uploaded: totals.uploadedBytes - uploadedBytes,
+          downloaded: totals.downloadedBytes - downloadedBytes,
+          ...(this.peerPhase.kind === 'dormant' && { left: 0 }),
+        }
+      },
+      needsPeers: () => !this.isDormant && needsPeers(this.runningTorrent),
+      onPeers: (source, peers, areSeeds) => {
+        if (!(areSeeds && this.isDormant)) this.addCandidatePeers(source, peers)
+      },
       onTrackerStatusChange: () => {
         this.cachedStatusRow = null
         this.eventLog.recordTrackerStatus(this.trackerStatuses())
@@ -921,10 +1048,9 @@ export class TorrentHandle {
    */
   async replaceUrls(changed: Partial<Pick<TorrentRecord, 'tiers' | 'trackers' | 'webSeeds'>>): Promise<void> {
     const hadDiscovery = this.peerDiscovery !== null
-    this.peerDiscovery?.stop()
-    this.peerDiscovery = null
+    this.stopDiscovery()
     const saved = this.updateRecord(changed)
-    if (this.runningTorrent !== null) this.restart()
+    if (this.runningTorrent !== null || this.isDormant) this.restart()
     else if (this.metadataDownload !== null) this.startDiscovery(this.contents?.private ?? false)
     else if (hadDiscovery) void this.startOrStopAsConfigured()
     await saved
@@ -932,7 +1058,9 @@ export class TorrentHandle {
 
   private addCandidatePeers(source: PeerDiscoverySource, peers: readonly Candidate[]): void {
     const target = this.runningTorrent ?? this.metadataDownload
-    target?.addPeerCandidates(source, peers)
+    if (target !== null) target.addPeerCandidates(source, peers)
+    else if (this.isDormant && peers.length > 0)
+      void this.wake().then((run) => run?.addPeerCandidates(source, peers))
   }
 
   private get needsCompletedAnnounce(): boolean {
@@ -956,12 +1084,14 @@ export class TorrentHandle {
   }
 
   private get state(): TorrentState {
-    if (this.fileOperationAborter !== null || this.needsReopen) return 'checking'
+    if (this.needsReopen) return 'checking'
+    if (this.phase.kind === 'checking' && !this.isDormant) return 'checking'
     if (this.errorMessage !== null) return 'failed'
     if (this.record.paused) return 'paused'
     if (this.queueStatus.isQueued) return 'queued'
     const { isStalled } = this.queueStatus
     if (this.contents === null) return isStalled ? 'stalled' : 'metadata'
+    if (this.isDormant) return 'seeding'
     if (this.runningTorrent === null) return this.shouldRun ? 'checking' : 'paused'
     if (this.runningTorrent.finalCheckProgress !== null) return 'checking'
     if (!this.runningTorrent.torrent.hasAllWantedPieces) return isStalled ? 'stalled' : 'downloading'
@@ -971,7 +1101,7 @@ export class TorrentHandle {
 
   /** True if the torrent is idle, so that the cached row is still accurate. */
   private isCachedRowCurrent({ state, problem, uploadedBytes }: TorrentRow): boolean {
-    if (this.fileOperationAborter !== null || this.metadataDownload !== null) return false
+    if (this.phase.kind === 'checking' || this.phase.kind === 'metadata') return false
     const torrent = this.runningTorrent?.torrent
     if (torrent === undefined) return true
     // The cached status row is stale if the upload total has changed, even if no peer is connected now.
@@ -996,7 +1126,8 @@ export class TorrentHandle {
       return cachedStatusRow
     this.pieceCountOfCachedRow = pieces
     const { record, contents, bitfieldWhenStopped, state, activity } = this
-    const checkProgress = runningTorrent?.finalCheckProgress ?? this.checkProgress
+    const checkProgress =
+      runningTorrent?.finalCheckProgress ?? (this.phase.kind === 'checking' ? this.phase.progress : 0)
     const trackerStatuses = this.trackerStatuses()
     const peers = runningTorrent?.torrent.peers.size ?? this.metadataDownload?.connections.size ?? 0
     const next = torrentRow({

@@ -68,7 +68,8 @@ export type AnnounceParams = {
    */
   readonly trackerIds: Map<string, string>
   readonly signal: AbortSignal
-  onPeers(peers: readonly Peer[]): void
+  /** `areSeeds` is true if the tracker's counts show that none of the peers is a leecher. */
+  onPeers(peers: readonly Peer[], areSeeds?: boolean): void
   /**
    * Called for each UDP or HTTP request. `ended` resolves when it ends, possibly after `announce` returns.
    */
@@ -213,7 +214,7 @@ function announceUdp(
           { ...params, isConfigured },
           peers,
           outcome.from.address,
-          seeders + leechers,
+          outcome.response,
         )
         resolve({
           kind: 'success',
@@ -342,7 +343,7 @@ export function interpretHttpResponse(
     seeders,
     leechers,
     returnedPeerCount:
-      deliverPeers(params, reply.peers, serverAddress, seeders + leechers) +
+      deliverPeers(params, reply.peers, serverAddress, { seeders, leechers }) +
       params.resolvePeerHostNames(reply.peers),
     trackerEndpoint: params.trackerEndpoint,
   }
@@ -356,14 +357,17 @@ function deliverPeers(
   params: Pick<HttpReplyContext, 'event' | 'port' | 'onPeers' | 'isConfigured'>,
   peers: readonly Peer[],
   from: string,
-  swarmSize: number,
+  { seeders, leechers }: { readonly seeders: number; readonly leechers: number },
 ): number {
   const usable = peers.filter(
     ({ address, port }) => port > 0 && maySourceAdvertisePeer(from, address, params.isConfigured),
   )
   if (usable.length > 0 && params.event !== 'stopped')
-    params.onPeers(usable.map(({ address, port }) => ({ address, port })))
-  return swarmSize === 1 && usable.every(({ port }) => port === params.port) ? 0 : usable.length
+    params.onPeers(
+      usable.map(({ address, port }) => ({ address, port })),
+      leechers === 0 && seeders >= usable.length,
+    )
+  return seeders + leechers === 1 && usable.every(({ port }) => port === params.port) ? 0 : usable.length
 }
 
 /** Sanitizes untrusted text for display: removes control characters and truncates it. */

@@ -1,10 +1,11 @@
-// Paces the requests of many torrents to the same tracker. Leechers go before seeders. A request to an idle
-// tracker is not delayed.
+// Paces the requests of many torrents to the same tracker. Each successful response lets two more requests
+// go at once, as in TCP's slow start. A tracker that is silent or refuses gets them at a slow, fixed rate.
+// Leechers go before seeders. A request to an idle tracker is not delayed.
 
-/** Gap between requests to one tracker, in milliseconds. 1,000 torrents take 25 s. */
-const MIN_REQUEST_INTERVAL_MS = 25
-/** Gap between `stopped` announces. It is short because they come in bulk and shutdown waits only briefly. */
-const MIN_STOPPED_INTERVAL_MS = 0.5
+/** Gap between requests to a tracker that does not respond successfully, in milliseconds. */
+const SLOW_REQUEST_INTERVAL_MS = 25
+/** Responses release further requests only while fewer than this many are in flight. */
+const MAX_REQUESTS_IN_FLIGHT = 16
 
 export type Clock = {
   now(): number
@@ -16,14 +17,18 @@ export type Clock = {
  */
 export type AnnouncePriority = 'leaving' | 'leecher' | 'seeder'
 
-type TrackerQueue = {
-  readonly sendCallbacksByPriority: Readonly<Record<AnnouncePriority, (() => void)[]>>
-  /** The earliest time at which the next request may be sent to this tracker, in milliseconds. */
-  nextSendAtMs: number
-  isTimerPending: boolean
+/** Sends a request, and resolves with true if it has succeeded. Returns null if it is no longer needed. */
+type Send = () => Promise<boolean> | null
+
+type TrackerQueue = Record<AnnouncePriority, Send[]> & {
+  inFlightCount: number
+  /** Number of requests that may be sent without waiting. */
+  credit: number
 }
 
 export class AnnouncePacer {
+  /** When a request last succeeded. */
+  lastSuccessAtMs = Number.NEGATIVE_INFINITY
   private readonly queuesByTracker = new Map<string, TrackerQueue>()
   private readonly clock: Clock
 
@@ -32,34 +37,48 @@ export class AnnouncePacer {
   }
 
   /** Queues `send` for the tracker. It runs synchronously if the tracker is idle. */
-  schedule(tracker: string, priority: AnnouncePriority, send: () => void): void {
-    let queue = this.queuesByTracker.get(tracker)
-    if (queue === undefined) {
-      queue = {
-        sendCallbacksByPriority: { leaving: [], leecher: [], seeder: [] },
-        nextSendAtMs: 0,
-        isTimerPending: false,
-      }
-      this.queuesByTracker.set(tracker, queue)
-    }
-    queue.sendCallbacksByPriority[priority].push(send)
-    if (!queue.isTimerPending) this.sendDueRequests(tracker, queue)
+  schedule(tracker: string, priority: AnnouncePriority, send: Send): void {
+    const known = this.queuesByTracker.get(tracker)
+    const queue = known ?? { leaving: [], leecher: [], seeder: [], inFlightCount: 0, credit: 0 }
+    this.queuesByTracker.set(tracker, queue)
+    queue[priority].push(send)
+    if (known === undefined) this.sendAtSlowRate(tracker, queue)
+    else this.spendCredit(queue)
   }
 
-  private sendDueRequests(tracker: string, queue: TrackerQueue): void {
-    const { leaving, leecher, seeder } = queue.sendCallbacksByPriority
-    queue.isTimerPending = false
-    while (queue.nextSendAtMs <= this.clock.now()) {
-      const gapMs = leaving.length > 0 ? MIN_STOPPED_INTERVAL_MS : MIN_REQUEST_INTERVAL_MS
-      const send = leaving.shift() ?? leecher.shift() ?? seeder.shift()
-      if (send === undefined) {
-        this.queuesByTracker.delete(tracker)
-        return
-      }
-      queue.nextSendAtMs = this.clock.now() + gapMs
-      send()
-    }
-    queue.isTimerPending = true
-    this.clock.after(queue.nextSendAtMs - this.clock.now(), () => this.sendDueRequests(tracker, queue))
+  private sendAtSlowRate(tracker: string, queue: TrackerQueue): void {
+    if (this.sendNext(queue))
+      this.clock.after(SLOW_REQUEST_INTERVAL_MS, () => this.sendAtSlowRate(tracker, queue))
+    else this.queuesByTracker.delete(tracker)
   }
+
+  private spendCredit(queue: TrackerQueue): void {
+    while (queue.credit > 0 && this.sendNext(queue)) queue.credit--
+  }
+
+  /** Returns false if no request is waiting. */
+  private sendNext(queue: TrackerQueue): boolean {
+    for (;;) {
+      const send = queue.leaving.shift() ?? queue.leecher.shift() ?? queue.seeder.shift()
+      if (send === undefined) return false
+      const sent = send()
+      if (sent === null) continue
+      queue.inFlightCount++
+      void sent.then((hasSucceeded) => {
+        queue.inFlightCount--
+        if (!hasSucceeded) return
+        this.lastSuccessAtMs = this.clock.now()
+        queue.credit = Math.min(queue.credit + 2, MAX_REQUESTS_IN_FLIGHT - queue.inFlightCount)
+        this.spendCredit(queue)
+      })
+      return true
+    }
+  }
+}
+
+/** Resolves to the promise's value, or to undefined after `ms` milliseconds. */
+export function awaitOrTimeOut<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  const timeout = Promise.withResolvers<undefined>()
+  const timer = setTimeout(() => timeout.resolve(undefined), ms)
+  return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
 }

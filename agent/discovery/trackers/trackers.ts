@@ -3,16 +3,15 @@
 // when and where. WebTorrent trackers are not supported. Views and logs show only a tracker's origin, because
 // the rest of an announce URL may contain a passkey.
 
-import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { type AddressPolicy, hostPortOf } from '../../network/address-policy.ts'
 import type { NetworkChange } from '../../network/network.ts'
 import { createDnsCache } from '../../network/resolver.ts'
 import { watchNetworkChanges } from '../network-changes.ts'
 import { Bep34RecordCache } from '../tracker-records.ts'
-import { type AnnounceContext, announce, isUdpUrl, trackerUrlError } from './announce.ts'
+import { type AnnounceContext, type AnnounceParams, announce, isUdpUrl, trackerUrlError } from './announce.ts'
 import { type StoppingAnnounceSession, StoppingSessions } from './announce-order.ts'
 import { TrackerHosts } from './hosts.ts'
-import { AnnouncePacer } from './pace.ts'
+import { AnnouncePacer, awaitOrTimeOut } from './pace.ts'
 import { PeerHostNameResolver } from './peer-names.ts'
 import { PausedTorrentScraper } from './scrapes.ts'
 import type { TrackerRequestSigner } from './signer.ts'
@@ -26,8 +25,10 @@ import {
 } from './tiers.ts'
 import { openUdpTrackerClient } from './udp.ts'
 
-/** Timeout for one torrent's `stopped` announces, and for those of all torrents at shutdown. */
+/** Timeout for one torrent's `stopped` announces. */
 const STOPPED_ANNOUNCE_TIMEOUT_MS = 4000
+/** After that timeout, shutdown waits up to this many more seconds, as long as trackers keep responding. */
+const MAX_EXTRA_SHUTDOWN_SECONDS = 6
 /** Maximum number of trackers that a `stopped` announce is tried on until one responds. */
 const MAX_TRACKERS_TRIED_FOR_STOPPED = 3
 /** How long a `stopped` announce waits for an earlier announce that is still in flight. */
@@ -50,6 +51,8 @@ const HTTP_AGENT_OPTIONS = {
 const UNRESPONSIVE_AFTER_MS = 1000
 /** Maximum interval between checks of whether a torrent has an announce due, in milliseconds. */
 const MAX_TICK_INTERVAL_MS = 60_000
+/** A seed's schedule does not depend on its peers, so it needs no checks between announces. */
+const MAX_SEED_TICK_INTERVAL_MS = 86_400_000
 
 export type TrackerClientOptions = {
   readonly addressPolicy: AddressPolicy
@@ -83,7 +86,7 @@ export type TorrentAnnounceOptions = {
   /** Called when a tracker acknowledges the `completed` event, even while `stop` runs. It must not reject. */
   onCompletedAcknowledged?(): Promise<void>
   stats(): AnnounceStats
-  onPeers(peers: readonly Peer[]): void
+  readonly onPeers: AnnounceParams['onPeers']
   /** Called after each announce has ended, when a tracker's status may have changed. */
   onTrackerStatusChange?(): void
 }
@@ -166,10 +169,14 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     async stop() {
       scrapes.stop()
       for (const stopWatching of stopWatchers) stopWatching()
-      await awaitOrTimeOut(
-        STOPPED_ANNOUNCE_TIMEOUT_MS,
-        Promise.all([...torrents].map((torrent) => torrent.stopBeforeProcessExit())),
+      const stopped = Promise.all([...torrents].map((torrent) => torrent.stopBeforeProcessExit()))
+      await awaitOrTimeOut(STOPPED_ANNOUNCE_TIMEOUT_MS, stopped)
+      for (
+        let i = 0;
+        i < MAX_EXTRA_SHUTDOWN_SECONDS && context.pacer.lastSuccessAtMs > clock.now() - 1000;
+        i++
       )
+        await awaitOrTimeOut(1000, stopped)
       for (const torrent of torrents) torrent.cancelRequests()
       udpClient.close()
       bep34Records?.stop()
@@ -340,12 +347,16 @@ export class TorrentAnnouncer {
     const urls = [...new Set([url, ...others])].slice(0, MAX_TRACKERS_TRIED_FOR_STOPPED)
     const timeoutMs = Math.ceil(STOPPED_ANNOUNCE_TIMEOUT_MS / urls.length)
     for (const next of urls) {
-      await new Promise<void>((resolve) =>
-        this.context.pacer.schedule(trackerOrigin(next), 'leaving', resolve),
+      const stopped = await new Promise<AnnounceExchange | null>((resolve) =>
+        this.context.pacer.schedule(trackerOrigin(next), 'leaving', () => {
+          // If the torrent was started again, it may already have announced to the other trackers.
+          const isObsolete = this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)
+          const exchange = isObsolete ? null : this.sendAnnounce(next, 'stopped', stats)
+          resolve(exchange)
+          return exchange?.reply.then(({ kind }) => kind === 'success') ?? null
+        }),
       )
-      // If the torrent was started again, it may already have announced to the other trackers, so skip them.
-      if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
-      const stopped = this.sendAnnounce(next, 'stopped', stats)
+      if (stopped === null) return
       if (isUdpUrl(next))
         void awaitOrTimeOut(timeoutMs, stopped.allRequestsEnded).then(stopped.cancelRequests)
       if (((await awaitOrTimeOut(timeoutMs, stopped.reply))?.kind ?? 'silent') !== 'silent') return
@@ -429,30 +440,29 @@ export class TorrentAnnouncer {
         this.context.pacer.schedule(
           trackerOrigin(announce.tracker.url),
           stats.left > 0 ? 'leecher' : 'seeder',
-          () => {
-            if (this.phase === 'running') void this.runAnnounce(tiers, announce)
-          },
+          () => (this.phase === 'running' ? this.runAnnounce(tiers, announce) : null),
         )
     // Clear the timer only now, because sending an announce above may have re-entered `tick` and set one.
     clearTimeout(this.tickTimer)
     const nextMs = Math.min(...this.ownAndExtraTiers.map((tiers) => tiers.nextWakeupAtMs(nowMs, stats)))
     // Align idle checks to whole seconds, so that 1,000 torrents wake the process at most once per second.
-    const idleCheckMs = MAX_TICK_INTERVAL_MS - (nowMs % 1000)
+    const idleCheckMs = (stats.left > 0 ? MAX_TICK_INTERVAL_MS : MAX_SEED_TICK_INTERVAL_MS) - (nowMs % 1000)
     this.tickTimer = setTimeout(() => this.tick(), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
   }
 
-  private async runAnnounce(tiers: TrackerTiers, announce: PendingAnnounce): Promise<void> {
+  /** Resolves with true if the announce has succeeded. */
+  private async runAnnounce(tiers: TrackerTiers, announce: PendingAnnounce): Promise<boolean> {
     const { url, mayListThisPeer } = announce.tracker
     tiers.recordAnnounceSent(announce.tracker, performance.now())
     this.tick()
     for (const stoppingSession of this.context.stoppingSessions.findByInfoHashes(this.options.infoHashes))
       await stoppingSession.waitUntilSafeToAnnounce(url)
-    if (this.phase !== 'running') return
+    if (this.phase !== 'running') return false
     const isRepeat = announce.event === 'completed' && this.completedAckedUrls.has(url)
     const event = !isRepeat ? announce.event : mayListThisPeer ? '' : 'started'
     const changesBefore = { ...this.changeCounts }
     const reply = await this.sendAnnounce(url, event, this.options.stats()).reply
-    if (this.phase !== 'running') return
+    if (this.phase !== 'running') return reply.kind === 'success'
     tiers.recordReply(announce, reply, performance.now(), this.options.stats())
     // Repeat an announce that was in flight during a change. It had the old port, or used a dead socket.
     for (const change of ['port', 'interface'] as const)
@@ -460,6 +470,7 @@ export class TorrentAnnouncer {
         tiers.reannounce(performance.now(), change === 'port')
     this.options.onTrackerStatusChange?.()
     this.tick()
+    return reply.kind === 'success'
   }
 
   private sendAnnounce(url: string, event: AnnounceEvent, stats: AnnounceStats): AnnounceExchange {
@@ -484,7 +495,7 @@ export class TorrentAnnouncer {
       trackerIds,
       private: this.options.private,
       numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, stats.peersWanted),
-      onPeers: (peers) => this.phase === 'running' && onPeers(peers),
+      onPeers: (...found) => this.phase === 'running' && onPeers(...found),
       onRequestSent: (request) => requests.push(request),
     })
     const allRequestsEnded = reply.then(async ({ kind }) => {
@@ -508,13 +519,6 @@ export class TorrentAnnouncer {
     this.latestAnnounceByUrl.set(url, { event, reply })
     return exchange
   }
-}
-
-/** Resolves to the promise's value, or to undefined after `ms` milliseconds. */
-function awaitOrTimeOut<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
-  const timeout = Promise.withResolvers<undefined>()
-  const timer = setTimeout(() => timeout.resolve(undefined), ms)
-  return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
 }
 
 /** Returns the protocol, host and port of an announce URL. */

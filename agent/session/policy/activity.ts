@@ -10,6 +10,8 @@ export type ActivitySample = TransferTotals & {
   readonly isSeeding: boolean
   /** False if peers cannot find the torrent. The time since the last sample is then not idle time. */
   readonly isDiscoverable: boolean
+  /** The longest expected time between samples, if they are not taken every second. */
+  readonly intervalMs?: number
 }
 
 /** A longer gap between two samples means that the machine was suspended or that its clock was set. */
@@ -40,12 +42,12 @@ export class TorrentActivity {
   /** Takes a sample. Returns true if a field of the torrent's status row has changed. */
   update(
     nowMs: number,
-    { isRunning, isSeeding, isDiscoverable, downloadedBytes, uploadedBytes }: ActivitySample,
+    { isRunning, isSeeding, isDiscoverable, downloadedBytes, uploadedBytes, intervalMs = 0 }: ActivitySample,
   ): boolean {
     const { seedingSince: sinceBefore } = this
     const idleBefore = this.idleSeconds(this.sampledAtMs ?? nowMs)
     const gapMs = nowMs - (this.sampledAtMs ?? nowMs)
-    const isClockJump = gapMs < 0 || gapMs > MAX_SAMPLE_GAP_MS
+    const isClockJump = gapMs < 0 || gapMs > MAX_SAMPLE_GAP_MS + intervalMs
     this.sampledAtMs = nowMs
     if (isClockJump && this.seedingSince !== null) this.seedingSince += gapMs
     const hasSwitched = isSeeding !== (sinceBefore !== null)

@@ -204,6 +204,16 @@ export function mergeNewWebSeeds({ webSeeds }: TorrentRecord, urls: readonly str
   return all.length > webSeeds.length ? all : null
 }
 
+/** Each torrent's `addedAt`, `seedingSeconds` and `idleSeconds`, by info-hash. */
+type SeedingTimes = Readonly<Record<string, readonly [number, number, number]>>
+
+/** Returns the record with the given times, if they are newer and not those of a removed torrent. */
+export function withSeedingTimes(record: TorrentRecord, times: SeedingTimes): TorrentRecord {
+  const [addedAt, seedingSeconds = 0, idleSeconds = 0] = times[record.infoHash] ?? []
+  const isNewer = addedAt === record.addedAt && seedingSeconds > record.seedingSeconds
+  return isNewer ? { ...record, seedingSeconds, idleSeconds } : record
+}
+
 /** Number of state files that are read concurrently. */
 const CONCURRENT_READS = 16
 const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
@@ -274,6 +284,18 @@ export class TorrentRecordStore {
     }
     write.then(done, done)
     return write
+  }
+
+  /** Saves the times of all torrents in one file, so that idle torrents need not rewrite their records. */
+  saveSeedingTimes(times: SeedingTimes): Promise<void> {
+    return writeStateFile(join(this.folder, '../seeding-times.json'), JSON.stringify(times))
+  }
+
+  /** Returns no times if the file is missing or damaged. */
+  loadSeedingTimes(): Promise<SeedingTimes> {
+    return readFileIfExists(join(this.folder, '../seeding-times.json'))
+      .then((bytes) => JSON.parse(String(bytes)) ?? {})
+      .catch(() => ({}))
   }
 
   /** Saves a .torrent file. Rejects with an `impossible` error if the write fails. */

@@ -3,7 +3,6 @@
 
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentRun } from '../../engine/torrent-loop.ts'
-import { CommandError } from './command-error.ts'
 import type { MediaFile } from './controlled-agent.ts'
 import type { TorrentRecord } from './state-store.ts'
 
@@ -14,23 +13,21 @@ const READ_CHUNK_BYTES = 64 * 1024
 
 let lastReaderId = 0
 
-/**
- * Returns a streamable file by its index in the torrent. Throws if the file is skipped and the torrent is
- * incomplete.
- */
+/** Returns a streamable file by its index in the torrent. `open` resolves with null if it does not run. */
 export function streamableFileOf(
-  run: TorrentRun,
+  open: () => Promise<TorrentRun | null>,
   contents: Contents,
   record: TorrentRecord,
   file: number,
 ): MediaFile {
-  if (record.files[file] === 'skip' && !run.torrent.hasAllPieces)
-    throw new CommandError('impossible', 'the file is skipped; change its priority first')
   const { offsetBytes, lengthBytes, path } = contents.files[file]!
   return {
     name: path.at(-1) ?? record.name,
     sizeBytes: lengthBytes,
-    read: (from, to, signal) => streamTorrentBytes(run, offsetBytes + from, offsetBytes + to, signal),
+    async *read(from, to, signal) {
+      const run = await open()
+      if (run !== null) yield* streamTorrentBytes(run, offsetBytes + from, offsetBytes + to, signal)
+    },
   }
 }
 

@@ -1,0 +1,60 @@
+// Stands in for a complete torrent that is closed because it has no peers. It responds to handshakes, and
+// holds those connections until the torrent has been opened again.
+
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
+import type { PeerTransport } from '../network/transport/transport.ts'
+import type { ConnectableTorrent } from '../peer/connection-manager.ts'
+import { localHandshakeOf, type SharedTorrentResources } from './peer-set.ts'
+import type { TorrentRun } from './torrent-loop.ts'
+
+type DormantTorrentOwner = {
+  readonly contents: Contents | null
+  admitsPeer(address: string): boolean
+  /** Opens the torrent. Resolves with null if that fails. */
+  wake(): Promise<TorrentRun | null>
+}
+
+export class DormantTorrent implements ConnectableTorrent {
+  readonly infoHashes: readonly Uint8Array[]
+  private readonly owner: DormantTorrentOwner
+  private readonly resources: SharedTorrentResources
+
+  constructor(
+    infoHashes: readonly Uint8Array[],
+    owner: DormantTorrentOwner,
+    resources: SharedTorrentResources,
+  ) {
+    this.infoHashes = infoHashes
+    this.owner = owner
+    this.resources = resources
+  }
+
+  get localHandshake(): Handshake {
+    const contents = this.owner.contents!
+    return localHandshakeOf(this.infoHashes, contents.private, contents.infoHashV2 !== null, this.resources)
+  }
+
+  admitsAddress(address: string): boolean {
+    return this.owner.admitsPeer(address)
+  }
+
+  async onHandshakeComplete(transport: PeerTransport, remoteHandshake: Handshake): Promise<void> {
+    const received: Buffer[] = []
+    let isClosed = false
+    transport.listener = {
+      onData: (bytes, from, to) => received.push(Buffer.from(bytes.subarray(from, to))),
+      onClose: () => {
+        isClosed = true
+        this.resources.connectionManager.releaseConnectionSlot(transport)
+      },
+    }
+    transport.pause()
+    const run = await this.owner.wake()
+    if (run === null || isClosed) return transport.close()
+    run.onHandshakeComplete(transport, remoteHandshake)
+    const bytes = Buffer.concat(received)
+    transport.resume()
+    if (bytes.length > 0) transport.listener.onData(bytes, 0, bytes.length)
+  }
+}
