@@ -2,6 +2,7 @@
 # Usage: libtorrent-driver.py run|create OPTIONS_AS_JSON
 import json
 import os
+import pathlib
 import signal
 import socketserver
 import sys
@@ -43,6 +44,20 @@ class Session(lt.session):
             for flag in options.get("flags", []):
                 params.flags |= getattr(lt.torrent_flags, flag)
             self.async_add_torrent(params)
+
+    def load_state(self, folder):
+        self.add(json.loads((folder / "sources.json").read_text()))
+        for path in folder.glob("*.resume"):
+            self.async_add_torrent(lt.read_resume_data(path.read_bytes()))
+
+    def save_state(self, folder):
+        for i, handle in enumerate(self.get_torrents()):
+            handle.save_resume_data(lt.save_resume_flags_t.save_info_dict)
+            saved = []
+            while not saved:
+                self.wait_for_alert(1000)
+                saved = [alert for alert in self.pop_alerts() if isinstance(alert, lt.save_resume_data_alert)]
+            (folder / f"{i}.resume").write_bytes(lt.write_resume_data_buf(saved[0].params))
 
     def totals(self):
         torrents = self.get_torrent_status(lambda _: True, 0)
@@ -110,6 +125,8 @@ session = Session(
     }
 )
 session.add(options.get("sources", []))
+if "resumeFolder" in options:
+    session.load_state(pathlib.Path(options["resumeFolder"]))
 if "controlSocket" in options:
     server = socketserver.UnixStreamServer(options["controlSocket"], ControlHandler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -124,5 +141,7 @@ while not stopping.is_set():
         print(f"{time.monotonic() - started:8.2f} {alert.what()}: {alert.message()}", flush=True)
         if isinstance(alert, lt.tracker_reply_alert):
             session.announced.add(str(alert.handle.info_hash()))
+if "resumeFolder" in options:
+    session.save_state(pathlib.Path(options["resumeFolder"]))
 # The destructor sends the `stopped` announces.
 del session

@@ -2,7 +2,7 @@
 // alerts and takes calls on a Unix socket. That socket is reachable from every network namespace.
 
 import { execFileSync } from 'node:child_process'
-import { rmSync } from 'node:fs'
+import { rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
@@ -31,6 +31,8 @@ export type LibtorrentOptions = {
   /** Where a torrent without peers looks for one every second: at a port on 127.0.0.1, or in the DHT. */
   readonly peer?: number | 'dht'
   readonly controlSocket?: string
+  /** Where each torrent's resume data is saved at SIGTERM, and loaded from at the start. */
+  readonly resumeFolder?: string
   /** The folder from `installLibtorrent`, to run another version than the default. */
   readonly packageFolder?: string
 }
@@ -57,6 +59,11 @@ export class Libtorrent {
   /** Returns the command line of a session, for callers that start the process themselves. */
   static command(options: LibtorrentOptions): string[] {
     if (options.controlSocket !== undefined) rmSync(options.controlSocket, { force: true })
+    // Linux limits an argument to 128 KiB, which a large library exceeds.
+    if (options.resumeFolder !== undefined) {
+      writeFileSync(join(options.resumeFolder, 'sources.json'), JSON.stringify(options.sources ?? []))
+      options = { ...options, sources: [] }
+    }
     return driverCommand('run', options, options.packageFolder)
   }
 

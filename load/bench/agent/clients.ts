@@ -16,6 +16,8 @@ export type ClientSetup = {
   /** Directory that holds or receives the content. */
   readonly contentDir: string
   readonly isSeeder: boolean
+  /** True if the client must save its torrents in `stateDir` when it exits, and load them when it starts. */
+  readonly keepsState?: boolean
   /** Paths of .torrent files. Skep's agent also accepts magnet links. */
   readonly torrentSources: readonly string[]
 }
@@ -60,8 +62,9 @@ export const skepClient = ({ name, tree }: { readonly name: string } & SkepOptio
 async function findLibtorrent(): Promise<Driver> {
   await Libtorrent.install()
   return {
-    buildCommandLine: ({ contentDir, address, port, isSeeder, torrentSources }) =>
+    buildCommandLine: ({ contentDir, address, port, isSeeder, torrentSources, stateDir, keepsState }) =>
       Libtorrent.command({
+        ...(keepsState && { resumeFolder: stateDir }),
         folder: contentDir,
         listen: `${address}:${port}`,
         sources: torrentSources,

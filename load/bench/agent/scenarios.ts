@@ -2,11 +2,13 @@
 
 import { rmSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { anonymousBytes, processCpuSeconds } from '../../stats/process-cost.ts'
 import { measureCpuPercent } from '../idle.ts'
 import type { Bench, Options, Scenario } from '../runner.ts'
 import { type BenchClient, LIBTORRENT, RIVALS, skepClient } from './clients.ts'
 import { makeContent } from './content.ts'
+import { compareLibraries } from './library.ts'
 import { BENCH_ADDRESS, makeNetwork } from './network.ts'
 import { openTracker } from './tracker.ts'
 import {
@@ -22,7 +24,7 @@ const HONEST_PEER = { behavior: 'honest', count: 1 }
 /** The behaviors that slow a download most. `npm run e2e -- hostile` tests all of them. */
 const HOSTILE_BEHAVIORS = ['garbage', 'garbage-64', 'unasked', 'silent', 'loris', 'flood', 'extensions']
 
-type Fixture = {
+export type Fixture = {
   readonly bench: Bench
   readonly context: TransferContext
   readonly clients: BenchClient[]
@@ -164,4 +166,9 @@ export const LOCAL_SCENARIOS: readonly Scenario[] = [
     }),
   ),
   { ...scenario('idle', 'Memory and CPU time of 1,000 idle torrents', compareIdle), rounds: 1 },
+  {
+    ...scenario('library/torrents', 'Add, seed, stop and restart 10,000 torrents', compareLibraries),
+    prepare: Libtorrent.install,
+    rounds: 1,
+  },
 ]
