@@ -193,9 +193,7 @@ export class CommandHandler implements ControlledAgent {
       case 'move':
         return await this.moveTorrent(command)
       case 'rename':
-        return summarizeKeptFiles(
-          await session.requireTorrent(command.torrent).rename(command.file, command.name),
-        )
+        return summarizeKeptFiles(await session.requireTorrent(command.torrent).rename(command))
       default:
         return await this.dispatchOrganizingCommand(command)
     }
@@ -205,7 +203,7 @@ export class CommandHandler implements ControlledAgent {
     const { allowedPaths } = this.session
     const entry = this.session.requireTorrent(torrent)
     const kept = await entry.move(await allowedPaths.resolveDestination(folder))
-    await entry.updateRecord({ givenFolders: [allowedPaths.toAbsolute(folder)] })
+    await entry.updateRecord({ givenFolders: [allowedPaths.toAbsolute(folder)], autoManaged: false })
     return summarizeKeptFiles(kept)
   }
 
@@ -305,10 +303,12 @@ export class CommandHandler implements ControlledAgent {
     const { source, start, folder, trackers = [], sequential, labels, overwrite } = command
     const {
       category = null,
+      autoManaged = false,
+      contentLayout = 'original',
       goal = {},
       incompleteDir = session.settingsStore.settings.incompleteDir,
     } = command
-    const given = allowedPaths.toAbsolute(folder ?? defaultFolderOf(session, category))
+    const given = allowedPaths.toAbsolute(folder ?? defaultFolderOf(session, category, autoManaged))
     const givenFolders = incompleteDir === null ? [given] : [given, allowedPaths.toAbsolute(incompleteDir)]
     const outputPath = await allowedPaths.resolveDestination(given)
     // `overwrite` refers to the files at the destination, so it must not apply in the incomplete directory.
@@ -322,6 +322,8 @@ export class CommandHandler implements ControlledAgent {
         folder: outputPath,
         givenFolders,
         category,
+        autoManaged,
+        contentLayout,
         goal,
         forced: start === 'forced',
         sequential,

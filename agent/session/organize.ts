@@ -1,5 +1,6 @@
 // The commands that change the categories and trackers of torrents.
 
+import { join } from 'node:path'
 import type { Command, KeptFile, KeptFiles, PasskeyReplaced, TrackerList } from '@skep/wire/agent/control.ts'
 import { limitConcurrency } from '../network/concurrency.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
@@ -19,17 +20,22 @@ import type { TorrentHandle } from './torrent-handle.ts'
 const CONCURRENT_REPLACEMENTS = 16
 
 /** Returns the folder for new torrents of a category, or for those without one. */
-export const defaultFolderOf = ({ settingsStore }: Session, category: string | null): string =>
-  settingsStore.findCategory(category)?.folder ?? settingsStore.settings.downloadDir
+export const defaultFolderOf = (
+  { settingsStore }: Session,
+  category: string | null,
+  autoManaged: boolean,
+): string =>
+  settingsStore.findCategory(category)?.folder ??
+  join(settingsStore.settings.downloadDir, (autoManaged && category) || '')
 
 /** Sets the category of torrents. If a move fails, that torrent and the later ones keep their category. */
 export async function assignCategory(
   session: Session,
   entries: readonly TorrentHandle[],
-  { category, move }: Extract<Command, { command: 'set-category' }>,
+  { category, autoManaged = false, move = autoManaged }: Extract<Command, { command: 'set-category' }>,
 ): Promise<KeptFiles> {
   if (move) for (const entry of entries) entry.throwIfInPublishDir('move')
-  const given = defaultFolderOf(session, category)
+  const given = defaultFolderOf(session, category, autoManaged)
   const folder = move ? await session.allowedPaths.resolveDestination(given) : null
   if (category !== null) await session.settingsStore.ensureCategory(category)
   const kept: KeptFile[][] = []
@@ -38,7 +44,8 @@ export async function assignCategory(
       kept.push(await entry.setDestination(folder))
       await entry.updateRecord({ givenFolders: [given] })
     }
-    if (entry.record.category !== category) await entry.updateRecord({ category })
+    if (entry.record.category !== category || entry.record.autoManaged !== autoManaged)
+      await entry.updateRecord({ category, autoManaged })
   }
   return summarizeKeptFiles(kept.flat())
 }

@@ -1,6 +1,7 @@
 // Builds the read-only views of a torrent and its files, peers, pieces and trackers, as defined in
 // lib/wire/agent/control.ts.
 
+import { sep } from 'node:path'
 import type {
   FileRow,
   KeptFile,
@@ -136,6 +137,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     folder: record.folder,
     finalFolder: record.finalFolder,
     category: record.category,
+    autoManaged: record.autoManaged,
     infoHashV2: record.infoHashV2,
     totalBytes: contents?.lengthBytes ?? null,
     leftBytes: known || record.published || record.completedAt !== null ? bytesLeft : sizeBytes,
@@ -182,12 +184,12 @@ export const fileRows = (
   contents: Contents,
   have: Uint8Array | null,
   record: TorrentRecord,
-  savedPath: (file: number) => string | undefined,
+  savedPath: (file: number) => string,
 ): FileRow[] =>
   nonPadFileIndexes(contents).map((at, file) => {
     const { path, lengthBytes, offsetBytes } = contents.files[at]!
     const progress = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
-    const savedAs = savedPath(at)
+    const savedAs = savedPath(at).replaceAll(sep, '/')
     const originalPath = pathPrefixOf(contents) + path.join('/')
     return {
       file,
@@ -195,7 +197,7 @@ export const fileRows = (
       sizeBytes: lengthBytes,
       progress: lengthBytes === 0 ? 1 : progress / lengthBytes,
       priority: record.files[at] ?? 'normal',
-      ...(savedAs !== undefined && savedAs !== originalPath && { savedAs }),
+      ...(savedAs !== originalPath && { savedAs }),
     }
   })
 

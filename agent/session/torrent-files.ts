@@ -3,7 +3,7 @@
 
 import { basename, join, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
-import type { KeptFile } from '@skep/wire/agent/control.ts'
+import type { Command, KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
 import {
@@ -14,6 +14,7 @@ import {
   statRegularFiles,
 } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
+import { POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
 import { firstPathComponent } from '../storage/guard/registry.ts'
@@ -21,7 +22,7 @@ import type { SharedDiskResources } from '../storage/io/disk.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
 import { moveFiles, renameTorrentFile, validatedPathForNewName } from '../storage/ownership/move.ts'
-import { preferredFilePaths } from '../storage/ownership/place.ts'
+import { hasTopLevelName, preferredFilePaths } from '../storage/ownership/place.ts'
 import { deleteFiles, type FileDeletionResult } from '../storage/ownership/remove.ts'
 import {
   loadResumeData,
@@ -32,6 +33,7 @@ import {
 import { hasBit } from '../torrent/state/bitfield.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import type { SessionContext } from './context.ts'
+import { nonPadFileIndexes } from './state/priorities.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
 /** Metadata with the v2 piece layers, if they are known. */
@@ -42,6 +44,8 @@ export type OwningTorrent = {
   readonly record: TorrentRecord
   readonly contents: MetadataWithPieceLayers | null
 }
+
+export type FileRename = Pick<Extract<Command, { command: 'rename' }>, 'file' | 'name' | 'directory'>
 
 export type FileOperationControls = Pick<TorrentFilesOptions, 'signal' | 'progress'>
 
@@ -94,6 +98,7 @@ export class TorrentFiles {
       ledger: this.ledger,
       resumeDataPath: this.resumeDataPath,
       customPaths: record.customPaths,
+      contentLayout: record.contentLayout,
       published: record.published,
       isFileWanted: (file) => record.files[file] !== 'skip',
     }
@@ -154,30 +159,41 @@ export class TorrentFiles {
     )
   }
 
-  /** Returns a file's path below the download directory, with `/` as separator, once it is known. */
-  relativePathOnDisk(file: number): string | undefined {
-    const path = this.ledger.hasFinalPaths
-      ? this.ledger.files[file]!.path
-      : this.owner.record.customPaths[file]
-    return path?.replaceAll(sep, '/')
+  /** Returns a file's path below the download directory. Before the first start, it is the expected one. */
+  relativePathOf(file: number): string {
+    const { hasFinalPaths, files, contents } = this.ledger
+    const { customPaths, contentLayout } = this.owner.record
+    if (hasFinalPaths) return files[file]!.path
+    return (
+      customPaths[file] ??
+      pathAsInTorrent(contents, file, contentLayout)
+        .map((name) => sanitizeFileName(name, POSIX_RULES))
+        .join(sep)
+    )
   }
 
-  /** The path of the torrent's only file, or else of its directory. Null until the paths are final. */
+  /** The path of the torrent's only file, or else of the directory that has all of its files. */
   get contentPath(): string | null {
     const { hasFinalPaths, files, contents } = this.ledger
-    const visible = hasFinalPaths ? files.filter((_, file) => contents.files[file]?.padding === false) : []
+    const visible = nonPadFileIndexes(contents)
     if (visible.length === 0) return null
-    const { root, path } = visible[0]!
+    const root = hasFinalPaths ? files[visible[0]!]!.root : this.owner.record.folder
+    const path = this.relativePathOf(visible[0]!)
     if (visible.length === 1) return join(root, path)
     const top = firstPathComponent(path)
-    return visible.every((file) => file.path.startsWith(top + sep)) ? join(root, top) : root
+    // Expected paths are costly to compute, so the last one stands for the others.
+    const others = hasFinalPaths ? visible : visible.slice(-1)
+    return others.every((file) => this.relativePathOf(file).startsWith(top + sep)) ? join(root, top) : root
   }
 
   /** True if the directory `root` has an entry with the name of the torrent's file or top-level directory. */
   async isNameTakenIn(root: string): Promise<boolean> {
     if (!(await exists(root))) return false
-    const [first] = await preferredFilePaths(this.ledger.contents, root, this.owner.record)
-    return await exists(join(root, firstPathComponent(first!)))
+    return await hasTopLevelName(
+      root,
+      await preferredFilePaths(this.ledger.contents, root, this.owner.record),
+      exists,
+    )
   }
 
   /** Moves the files to the directory `root`, and returns those that also remain at the old location. */
@@ -192,13 +208,12 @@ export class TorrentFiles {
 
   /** Renames a file. For a torrent that has no files yet, it calls `onPlanned` with the path to use later. */
   async rename(
-    file: number,
-    name: string,
+    { file, name, directory }: FileRename,
     operation: FileOperationControls,
     onPlanned: (path: string) => Promise<void>,
   ): Promise<KeptFile[]> {
     if (this.ledger.hasFinalPaths)
-      return await renameTorrentFile(await this.loadTorrentData(operation), file, name)
+      return await renameTorrentFile(await this.loadTorrentData(operation), file, name, directory)
     const { folder } = this.owner.record
     await onPlanned(
       await validatedPathForNewName(
@@ -206,6 +221,7 @@ export class TorrentFiles {
         await preferredFilePaths(this.ledger.contents, folder, this.owner.record),
         file,
         name,
+        directory,
       ),
     )
     return []
@@ -241,6 +257,7 @@ export class TorrentFiles {
     return await deleteFiles(await this.loadTorrentData({}), this.owner.record.folder, {
       includePreexistingFiles,
       customPaths: this.owner.record.customPaths,
+      contentLayout: this.owner.record.contentLayout,
     })
   }
 

@@ -67,7 +67,12 @@ import {
   trackerRows,
   transferTotalsOf,
 } from './status.ts'
-import { type FileOperationControls, fileMetadataFingerprint, TorrentFiles } from './torrent-files.ts'
+import {
+  type FileOperationControls,
+  type FileRename,
+  fileMetadataFingerprint,
+  TorrentFiles,
+} from './torrent-files.ts'
 
 type PriorityChanges = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
 
@@ -343,7 +348,7 @@ export class TorrentHandle {
   }
 
   private get awaitsHook(): boolean {
-    return this.record.completionHookDue && !this.hasHookFailed
+    return this.record.completionHookDue && this.record.completedAt !== null && !this.hasHookFailed
   }
 
   /** True while a move out of the incomplete directory is to come, and has not failed. */
@@ -365,8 +370,11 @@ export class TorrentHandle {
             await this.moveFiles(files, this.record.finalFolder, operation, true)
         })
       if (!this.awaitsHook) return
+      const { completedAt } = this.record
       this.hasHookFailed = !(await this.context.hooks.run('complete', this))
-      if (!this.hasHookFailed) await this.updateRecordOrLogError({ completionHookDue: false })
+      // Files that were completed meanwhile need another run.
+      if (!this.hasHookFailed && this.record.completedAt === completedAt)
+        await this.updateRecordOrLogError({ completionHookDue: false })
     } catch (error) {
       if (!this.shouldRun || !this.hasTemporaryPaths) return
       this.finalMoveError = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
@@ -487,7 +495,7 @@ export class TorrentHandle {
    * Renames one file. The result lists the file if it also remains under its old name, for example for
    * another torrent. Rejects if the rename is not allowed or fails.
    */
-  async rename(file: number, name: string): Promise<KeptFile[]> {
+  async rename({ file, ...target }: FileRename): Promise<KeptFile[]> {
     this.throwIfInPublishDir('rename a file of')
     this.throwIfInDataset('rename a file of')
     if (this.contents === null) throw metadataUnknownError()
@@ -495,7 +503,9 @@ export class TorrentHandle {
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (path: string): Promise<void> =>
       this.updateRecord({ customPaths: { ...this.record.customPaths, [at]: path } })
-    return await this.runWithTorrentClosed((files, operation) => files.rename(at, name, operation, onPlanned))
+    return await this.runWithTorrentClosed((files, operation) =>
+      files.rename({ ...target, file: at }, operation, onPlanned),
+    )
   }
 
   /** Throws a `forbidden` error for a torrent of a dataset, which controls its files and trackers. */
@@ -807,11 +817,12 @@ export class TorrentHandle {
     // A `prioritize` command may have arrived while the files were being checked.
     if (this.record.files !== priorities)
       await run.setFilePriorities(numericFilePriorities(contents, this.record.files))
+    await this.resetCompletionIfIncomplete()
     // `--overwrite` applies only to the files that existed at the torrent's first start, so clear it now.
     if (this.record.overwrite && this.fileManager!.ledger.hasFinalPaths)
       await this.updateRecordOrLogError({ overwrite: false })
     if (this.shouldRun && !(isWaking && this.peerDiscovery)) this.startSeekingPeers(contents, infoHashes)
-    const found = run.isComplete && run.torrent.hasAllPieces && this.record.completedAt === null
+    const found = run.isComplete && this.record.completedAt === null
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     if (run.torrent.hasAllPieces && this.record.completedEvent === 'waiting')
       await this.updateRecordOrLogError({
@@ -954,6 +965,7 @@ export class TorrentHandle {
         .catch((error: Error) => {
           throw new CommandError('impossible', error.message)
         })
+      await this.resetCompletionIfIncomplete()
     }
     if (sequential !== undefined) {
       runningTorrent?.handleEvent({ kind: 'sequential', enabled: sequential })
@@ -1065,6 +1077,12 @@ export class TorrentHandle {
 
   private get needsCompletedAnnounce(): boolean {
     return this.record.completedEvent === 'due' && this.runningTorrent?.torrent.hasAllPieces === true
+  }
+
+  /** A torrent that lacks wanted pieces again, such as those of a newly selected file, completes again. */
+  private async resetCompletionIfIncomplete(): Promise<void> {
+    if (this.runningTorrent?.torrent.hasAllWantedPieces === false && this.record.completedAt !== null)
+      await this.updateRecordOrLogError({ completedAt: null })
   }
 
   private async onDownloadComplete(): Promise<void> {
@@ -1189,7 +1207,7 @@ export class TorrentHandle {
   /** Returns the file rows. Unchanged rows keep their object identity. */
   private fileRows(contents: Contents): readonly FileRow[] {
     const have = this.runningTorrent?.torrent.have ?? this.bitfieldWhenStopped
-    const rows = fileRows(contents, have, this.record, (file) => this.fileManager?.relativePathOnDisk(file))
+    const rows = fileRows(contents, have, this.record, (file) => this.fileManager!.relativePathOf(file))
     this.lastFileRows = reuseUnchangedRows(this.lastFileRows, rows)
     return this.lastFileRows
   }

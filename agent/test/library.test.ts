@@ -23,7 +23,7 @@ import {
   singleFileTorrent,
   twoFileTorrent,
 } from './ownership.case.ts'
-import { testTorrent } from './seeder.case.ts'
+import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
 
 const QUEUE = { maxDownloads: 1, maxSeeds: null, stalledAfterSeconds: 3600 }
 const NO_GOAL = { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop', up: 2048 } as const
@@ -237,6 +237,52 @@ describe('directories and hooks', CONCURRENT_TEST_OPTIONS, () => {
       f.client.request({ command: 'save-category', name: 'x', folder: f.forbiddenDir }),
       /outside/,
     )
+  })
+
+  test('the hook runs again for a file that is selected later, also while the torrent is paused', async (t) => {
+    const [f, webhook] = [await Fixture.createWithoutAgent(t), await openWebhook(t)]
+    const torrent = testTorrent(
+      'show',
+      Object.fromEntries([1, 2, 3].map((n) => [n, Buffer.alloc(PIECE_BYTES, n)])),
+    )
+    const select = (file: number, priority: 'skip' | 'normal') =>
+      f.client.request({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file, priority }] })
+    await f.restartAgent({ onComplete: webhook.url })
+    await f.addAndCheck(torrent)
+    for (const file of [0, 1, 2]) await select(file, 'skip')
+    for (const file of [0, 1, 2]) {
+      if (file === 2) await f.runAndWaitForCheck('pause', torrent)
+      await select(file, 'normal')
+      await f.runAndWaitForCheck('resume', torrent)
+      await f.fetchFromSeeder(torrent)
+      assert.equal((await webhook.next()).sizeBytes, (file + 1) * PIECE_BYTES)
+    }
+  })
+
+  test("files without their directory replace nothing, and stay out of the agent's state", async (t) => {
+    const [a, b] = [Buffer.alloc(PIECE_BYTES, 1), Buffer.alloc(PIECE_BYTES, 2)]
+    const [taken, hostile, first, second] = [
+      testTorrent('taken', { free: a, notes: b }),
+      testTorrent('hostile', { other: a, 'state/new': b }),
+      testTorrent('first', { 1: a, cover: a }),
+      testTorrent('second', { 2: b, cover: b }),
+    ]
+    const [f, notes] = [await Fixture.createWithoutAgent(t), Buffer.from('mine')]
+    f.writeFiles({ notes })
+    await f.restartAgent({ dataDir: f.downloadPath('state') })
+    const torrents = [taken, hostile, first, second]
+    for (const torrent of torrents) await f.addAndCheck(torrent, { contentLayout: 'no-subfolder' })
+    const paths = []
+    for (const torrent of torrents) {
+      await f.fetchFromSeeder(torrent)
+      paths.push(...(await f.assertComplete(torrent)))
+    }
+    assert.deepEqual(paths, [
+      ...['taken (2)/free', 'taken (2)/notes', 'hostile (2)/other', 'hostile (2)/state/new'],
+      ...['1', 'cover', '2', 'cover (2)'],
+    ])
+    for (const torrent of torrents) await f.removeWithData(torrent)
+    assert.deepEqual(fs.readdirSync(f.downloadDir).sort(), ['notes', 'state'])
   })
 
   test('the final move replaces no file, reports the error, and can be retried', async (t) => {

@@ -100,13 +100,28 @@ test('rejects what Skep cannot do, and changes nothing', async (t) => {
   const { send, status, json } = await startApi(t)
   const urls = magnet('a')
   assert.equal(await status('torrents/add', { urls, savepath: '/etc' }), 409)
-  assert.equal(await status('torrents/add', { urls, contentLayout: 'NoSubfolder' }), 409)
   assert.equal(await status('torrents/add', { urls, ratioLimit: 'two' }), 400)
   assert.equal(await (await send('torrents/add', { urls: 'http://127.0.0.1:9/a.torrent' })).text(), 'Fails.')
   assert.equal(await status('torrents/setSuperSeeding', { hashes: 'all', value: 'true' }), 409)
   assert.equal(await status('torrents/delete', { deleteFiles: 'true' }), 400)
   assert.equal(await status('app/setPreferences', { json: '{"dl_limit":4096,"save_path":"/etc"}' }), 409)
   assert.deepEqual([await json('torrents/info'), (await json('app/preferences')).dl_limit], [[], 0])
+})
+
+test('a stopped torrent lists the paths of its layout, and renameFile stays below its directory', async (t) => {
+  const { status, json, client, downloadDir } = await startApi(t)
+  const { infoHash: hash, torrentFileBytes } = twoFileTorrent()
+  const rename = (newPath: string) => status('torrents/renameFile', { hash, oldPath: 'one.flac', newPath })
+  const names = async () =>
+    (await json(`torrents/files?hash=${hash}`)).map(({ name }: { name: string }) => name)
+  await status('torrents/add', { urls: hash, contentLayout: 'NoSubfolder', stopped: 'true' })
+  await client.request({ command: 'add', source: { kind: 'torrent', torrent: torrentFileBytes.toBase64() } })
+  assert.deepEqual(await names(), ['one.flac', 'cd2/two.flac'])
+  assert.equal((await json('torrents/info'))[0].content_path, downloadDir)
+  for (const path of ['../x', 'a/../../x', '/x', 'a/', '.skep-parts/x', 'cd2', 'cd2/two.flac/x'])
+    assert.equal(await rename(path), 409, path)
+  assert.equal(await rename('cd1/one.flac'), 200)
+  assert.deepEqual(await names(), ['cd1/one.flac', 'cd2/two.flac'])
 })
 
 test('an empty hash matches no torrent', async (t) => {

@@ -2,11 +2,10 @@
 // lists how they differ from qBittorrent's.
 
 import { isAbsolute, join } from 'node:path'
-import type { CommandInput, FilePriority, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { CommandInput, ContentLayout, FilePriority, TorrentRow } from '@skep/wire/agent/control.ts'
 import { type GoalOverrides, labelListSchema } from '@skep/wire/agent/control-fields.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import * as v from 'valibot'
-import { readTorrent } from '../../session/sources.ts'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { Backend } from './backend.ts'
 import { ApiError, type Form } from './form.ts'
@@ -32,6 +31,10 @@ const FILE_PRIORITIES: Readonly<Record<number, FilePriority>> = {
   6: 'high',
   7: 'high',
 }
+const CONTENT_LAYOUTS = new Map<string | undefined, ContentLayout>([
+  ['Subfolder', 'subfolder'],
+  ['NoSubfolder', 'no-subfolder'],
+])
 
 export type ApiResponse = { readonly type: string; readonly body: string | Uint8Array }
 type Endpoints = Record<string, (form: Form) => unknown>
@@ -97,11 +100,8 @@ function queries(
     'torrents/count': () => text(String(backend.findRows(['all']).length)),
     'torrents/properties': (form) => json(torrentProperties(agent, backend.rowOf(form), Date.now())),
     'torrents/files'(form) {
-      const { infoHash } = backend.rowOf(form)
-      const { files = [], info } = agent.getTorrentDetails(infoHash, ['files', 'info'])!
       const indexes = new Set(form.list('indexes', '|').map(Number))
-      const wanted = files.filter(({ file }) => indexes.size === 0 || indexes.has(file))
-      return json(wanted.map((file) => fileFields(file, info!.pathPrefix)))
+      return json(filesOf(backend, form).filter(({ index }) => indexes.size === 0 || indexes.has(index)))
     },
     'torrents/trackers': async (form) => json(await listTrackers(backend.rowOf(form))),
     'torrents/categories': () => json(categoryMap(agent.getAgentRow().categories)),
@@ -115,6 +115,14 @@ function queries(
       return { type: 'application/x-bittorrent', body: Uint8Array.fromBase64(torrent) }
     },
   }
+}
+
+function filesOf(backend: Backend, form: Form) {
+  const { files = [], info } = backend.agent.getTorrentDetails(backend.rowOf(form).infoHash, [
+    'files',
+    'info',
+  ])!
+  return files.map((file) => fileFields(file, info!.pathPrefix))
 }
 
 /** The commands that start, stop, move and remove torrents. */
@@ -159,6 +167,14 @@ function stateCommands(backend: Backend): Endpoints {
       if (folder === null) throw new ApiError(400, 'location must not be empty')
       for (const torrent of backend.hashesOf(form)) await backend.run({ command: 'move', torrent, folder })
     },
+    'torrents/renameFile'(form) {
+      const [oldPath, directory] = [form.required('oldPath'), form.required('newPath').split('/')]
+      const file = filesOf(backend, form).find(({ name }) => name === oldPath)?.index
+      if (file === undefined) throw new ApiError(409, 'oldPath is not a file of the torrent')
+      if (directory.includes('')) throw new ApiError(409, 'newPath must be the relative path of a file')
+      const name = directory.pop()!
+      return backend.run({ command: 'rename', torrent: backend.rowOf(form).infoHash, file, name, directory })
+    },
   }
 }
 
@@ -170,9 +186,6 @@ function optionCommands(backend: Backend): Endpoints {
     form: Form,
     edit: Pick<Extract<CommandInput, { command: 'trackers' }>, 'add' | 'remove' | 'replace'>,
   ) => backend.run({ command: 'trackers', torrent: backend.rowOf(form).infoHash, ...edit })
-  const onlyOff = (name: string, feature: string) => (form: Form) => {
-    if (form.boolean(name)) throw new ApiError(409, `Skep has no switch for ${feature}`)
-  }
   return {
     'torrents/setDownloadLimit': setLimit('down'),
     'torrents/setUploadLimit': setLimit('up'),
@@ -204,8 +217,9 @@ function optionCommands(backend: Backend): Endpoints {
       editTrackers(form, { remove: form.list('urls', '|').filter((url) => !url.startsWith('** [')) }),
     'torrents/editTracker': (form) =>
       editTrackers(form, { replace: { from: form.required('origUrl'), to: form.required('newUrl') } }),
-    'torrents/setSuperSeeding': onlyOff('value', 'super seeding'),
-    'torrents/setAutoManagement': onlyOff('enable', 'automatic torrent management'),
+    'torrents/setSuperSeeding'(form) {
+      if (form.boolean('value')) throw new ApiError(409, 'Skep has no switch for super seeding')
+    },
   }
 }
 
@@ -213,15 +227,26 @@ function optionCommands(backend: Backend): Endpoints {
 function groupCommands(backend: Backend): Endpoints {
   const exists = (name: string): boolean =>
     backend.agent.getAgentRow().categories!.some((known) => known.name === name)
-  const saveCategory = (mustExist: boolean) => (form: Form) => {
+  /** Applies `change` to each torrent, and moves those that are then managed automatically. */
+  const assign = async (
+    rows: readonly TorrentRow[],
+    change: Partial<Pick<TorrentRow, 'category' | 'autoManaged'>> = {},
+  ) => {
+    for (const { infoHash, category, autoManaged } of rows)
+      await backend.run({ command: 'set-category', torrents: [infoHash], category, autoManaged, ...change })
+  }
+  const managedIn = (name: string): TorrentRow[] =>
+    backend.findRows(['all']).filter(({ category, autoManaged }) => autoManaged && category === name)
+  const saveCategory = (mustExist: boolean) => async (form: Form) => {
     const name = form.required('category')
     if (exists(name) !== mustExist)
       throw new ApiError(409, `the category ${mustExist ? 'does not exist' : 'already exists'}`)
-    return backend.run({
+    await backend.run({
       command: 'save-category',
       name,
       folder: resolveFolder(backend, form.text('savePath')),
     })
+    await assign(managedIn(name))
   }
   const removeTags = async (
     rows: readonly TorrentRow[],
@@ -238,14 +263,18 @@ function groupCommands(backend: Backend): Endpoints {
     'torrents/createCategory': saveCategory(false),
     'torrents/editCategory': saveCategory(true),
     async 'torrents/removeCategories'(form) {
-      for (const name of form.list('categories', '\n'))
-        if (exists(name)) await backend.run({ command: 'remove-category', name })
+      for (const name of new Set(form.list('categories', '\n').filter(exists))) {
+        await assign(managedIn(name), { category: null })
+        await backend.run({ command: 'remove-category', name })
+      }
     },
     'torrents/setCategory'(form) {
       const category = form.required('category') || null
       if (category !== null && !exists(category)) throw new ApiError(409, 'the category does not exist')
-      return backend.run({ command: 'set-category', torrents: backend.hashesOf(form), category })
+      return assign(backend.rowsOf(form), { category })
     },
+    'torrents/setAutoManagement': (form) =>
+      assign(backend.rowsOf(form), { autoManaged: form.boolean('enable') === true }),
     'torrents/addTags': (form) =>
       backend.run({ command: 'label', torrents: backend.hashesOf(form), add: form.list('tags', ',') }),
     'torrents/setTags'(form) {
@@ -320,20 +349,20 @@ function parseShareLimits(form: Form): GoalOverrides {
 
 /** Returns the fields of the `add` command that the form of `torrents/add` sets, without the source. */
 function parseAddOptions(backend: Backend, form: Form) {
-  const [category, autoTmm] = [form.text('category') || undefined, form.boolean('autoTMM')]
-  const { downloadDir } = backend.agent.getSettings()
-  const categoryFolder = backend.agent.getAgentRow().categories!.find(({ name }) => name === category)?.folder
-  const folder = autoTmm
-    ? (categoryFolder ?? join(downloadDir, category ?? ''))
-    : (resolveFolder(backend, form.text('savepath')) ?? (autoTmm === false ? downloadDir : undefined))
+  const autoManaged = form.boolean('autoTMM')
+  const defaultFolder = autoManaged === false ? backend.agent.getSettings().downloadDir : undefined
   const isStopped = form.boolean('stopped') || form.boolean('paused')
   const stopsAfterMetadata = /^(MetadataReceived|FilesChecked)$/.test(form.text('stopCondition') ?? '')
   return {
     command: 'add',
     merge: false,
     start: isStopped ? 'paused' : stopsAfterMetadata ? 'metadata' : form.boolean('forced') ? 'forced' : 'now',
-    folder,
-    category,
+    folder: autoManaged ? undefined : (resolveFolder(backend, form.text('savepath')) ?? defaultFolder),
+    category: form.text('category') || undefined,
+    autoManaged,
+    contentLayout: CONTENT_LAYOUTS.get(
+      form.text('contentLayout') ?? (form.boolean('root_folder') === false ? 'NoSubfolder' : ''),
+    ),
     incompleteDir:
       form.boolean('useDownloadPath') === false
         ? null
@@ -344,22 +373,8 @@ function parseAddOptions(backend: Backend, form: Form) {
   } as const
 }
 
-/** Throws unless the requested content layout is the one that every torrent of the form has by itself. */
-function checkContentLayout(form: Form): void {
-  const layout = form.text('contentLayout') ?? (form.boolean('root_folder') === false ? 'NoSubfolder' : '')
-  if (layout !== 'Subfolder' && layout !== 'NoSubfolder') return
-  const hasLayout = (bytes: Buffer): boolean =>
-    readTorrent(bytes).file?.contents.folder === (layout === 'Subfolder')
-  if (form.list('urls', '\n').length > 0 || !form.files.every(hasLayout))
-    throw new ApiError(
-      409,
-      `cannot apply the content layout ${layout}: Skep keeps a torrent's original layout`,
-    )
-}
-
 /** Adds files and links. As in qBittorrent, the response is `Ok.` if at least one of them is new. */
 async function addTorrents(backend: Backend, form: Form): Promise<ApiResponse> {
-  checkContentLayout(form)
   const options = parseAddOptions(backend, form)
   const [down, up] = [toRateLimit(form.number('dlLimit') ?? 0), toRateLimit(form.number('upLimit') ?? 0)]
   const sources = [

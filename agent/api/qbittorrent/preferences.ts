@@ -47,6 +47,8 @@ export function preferencesOf(settings: Settings): object {
     ...{ pex: true, random_port: false, max_active_torrents: NO_LIMIT, dont_count_slow_torrents: true },
     ...{
       auto_tmm_enabled: false,
+      torrent_changed_tmm_enabled: true,
+      category_changed_tmm_enabled: true,
       use_category_paths_in_manual_mode: true,
       torrent_content_layout: 'Original',
     },
@@ -101,7 +103,8 @@ export function parsePreferences(
     throw new ApiError(400, 'temp_path_enabled needs temp_path')
   const next: Settings = {
     ...now,
-    listenPort: p.listen_port ?? now.listenPort,
+    // 0 means any port, and the current one needs no announces. gluetun sends it when its tunnel goes down.
+    listenPort: p.listen_port || now.listenPort,
     downloadDir: p.save_path ?? now.downloadDir,
     incompleteDir,
     dht: p.dht === false ? 'off' : p.dht && now.dht === 'off' ? 'on' : now.dht,

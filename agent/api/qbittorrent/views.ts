@@ -1,7 +1,6 @@
 // Converts the agent's status to the JSON objects of qBittorrent's Web API 2.11.4. Times are Unix seconds,
 // and the time limits of seeding are minutes. Fields that Skep does not track are left out.
 
-import { join } from 'node:path'
 import type { Category, FileRow, PeerRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
@@ -48,8 +47,6 @@ export function torrentFields(row: TorrentRow, globalGoal: SeedingGoal, announce
   const infoHashV1 = infoHashV2?.startsWith(infoHash) ? '' : infoHash
   const topic = infoHashV1 === '' ? `btmh:1220${infoHashV2}` : `btih:${infoHashV1}`
   const trackers = announceUrls.map((url) => `&tr=${encodeURIComponent(url.toWellFormed())}`).join('')
-  // Until a torrent has started, its path is the one that it will try first.
-  const path = row.path ?? (totalBytes === null ? '' : join(folder, name.replaceAll(/\/|^\.\.?$|^$/g, '_')))
   return {
     hash: infoHash,
     infohash_v1: infoHashV1,
@@ -79,13 +76,13 @@ export function torrentFields(row: TorrentRow, globalGoal: SeedingGoal, announce
     tags: row.labels.toSorted().join(', '),
     save_path: finalFolder ?? folder,
     download_path: finalFolder === null ? '' : folder,
-    content_path: path,
+    content_path: row.path ?? '',
     tracker: announceUrls[0] ?? '',
     trackers_count: announceUrls.length,
     priority: hasAllWantedData(row) ? 0 : (row.queuePosition ?? 0),
     force_start: row.forced,
     seq_dl: row.sequential,
-    auto_tmm: false,
+    auto_tmm: row.autoManaged === true,
     f_l_piece_prio: false,
     super_seeding: false,
     ratio_limit: toShareLimit(own.ratio),

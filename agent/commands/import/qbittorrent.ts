@@ -194,8 +194,8 @@ export function parseQbittorrentTorrent(
   const category = asText(resume.get('qBt-category')) || null
   const currentFolder = asText(resume.get('save_path'))
   // With automatic torrent management, the category determines the final directory.
-  const finalFolder =
-    asText(resume.get('qBt-savePath')) || (category === null ? defaultFolder : folderByCategory.get(category))
+  const manualFolder = asText(resume.get('qBt-savePath'))
+  const finalFolder = manualFolder || (category === null ? defaultFolder : folderByCategory.get(category))
   const addedAt = asTime(resume.get('added_time')) ?? Math.floor(savedAtMs)
   const completedAt = isComplete ? (asTime(resume.get('completed_time')) ?? addedAt) : null
   const isManual = asCount(resume.get('auto_managed')) === 0
@@ -217,6 +217,7 @@ export function parseQbittorrentTorrent(
       : source.tiers.map((urls) => [...urls]),
     webSeeds: resume.has('url-list') ? asTexts(resume.get('url-list')) : [...source.webSeeds],
     category,
+    autoManaged: manualFolder === '',
     labels: asTexts(resume.get('qBt-tags')),
     goal: readGoal(resume),
     paused: isManual && asCount(resume.get('paused')) > 0,

@@ -90,6 +90,7 @@ export function parseTransmissionTorrent(
     trustedUntil: isTrusted ? lastKnownWriteAt(completedAt, savedAtMs) : 0,
     tiers: source.tiers.map((urls) => [...urls]),
     webSeeds: [...source.webSeeds],
+    autoManaged: false,
     category: null,
     labels: asTexts(resume.get('labels')),
     goal: readGoal(asFields(resume.get('ratio-limit')), asFields(resume.get('idle-limit'))),

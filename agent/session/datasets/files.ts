@@ -42,7 +42,7 @@ export async function storedFilesOf({ contents, record, fileManager }: TorrentHa
   return contents!.files.flatMap((file, i) =>
     file.padding
       ? []
-      : { file, path: paths[i]!, storedAt: join(record.folder, fileManager!.relativePathOnDisk(i)!) },
+      : { file, path: paths[i]!, storedAt: join(record.folder, fileManager!.relativePathOf(i)) },
   )
 }
 

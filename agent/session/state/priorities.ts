@@ -96,7 +96,7 @@ export function withFilePriorityChanges(
  * no gaps.
  */
 export const nonPadFileIndexes = ({ files }: Contents): readonly number[] =>
-  files.flatMap(({ padding }, file) => (padding ? [] : file))
+  [...files.keys()].filter((file) => !files[file]!.padding)
 
 /** Returns the total size of the files that are not skipped, excluding pad files. */
 export const unskippedFilesBytes = ({ files }: Contents, overrides: TorrentRecord['files']): number =>

@@ -4,7 +4,7 @@
 
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { FilePriority } from '@skep/wire/agent/control.ts'
+import type { ContentLayout, FilePriority } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import type { DatasetRole } from '../../discovery/dataset-access.ts'
@@ -88,7 +88,10 @@ export type TorrentRecord = {
    * starts. After that, the ownership ledger stores all paths.
    */
   readonly customPaths: Readonly<Record<number, string>>
+  /** Like `customPaths`, it applies when the torrent first starts. */
+  readonly contentLayout: ContentLayout
   readonly category: string | null
+  readonly autoManaged: boolean
   /**
    * For a torrent in the incomplete directory: the folder that it moves to when it is complete. It stays set
    * until that move has finished.
@@ -145,7 +148,9 @@ export const RECORD_DEFAULTS = {
   overwrite: false,
   removing: false,
   verifying: false,
+  contentLayout: 'original',
   category: null,
+  autoManaged: false,
   finalFolder: null,
   filesWithSuffix: [],
   queueOrder: null,

@@ -6,6 +6,7 @@
 // - the target file system may need more changes (`FileNameRules`);
 // - if two files get the same path, the later one is numbered: `a (2).txt`.
 
+import type { ContentLayout } from '../../../lib/wire/agent/control.ts'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 
 /** What a file system requires of names. */
@@ -50,15 +51,27 @@ export const POSIX_RULES: FileNameRules = {
   maxDirectoryPathBytes: 3000,
 }
 
-/**
- * Returns the components of each file's path as the torrent spells them, including the torrent's directory.
- */
-export const pathsAsInTorrent = ({ files, folder, name }: Contents): (readonly string[])[] =>
-  files.map(({ path }) => (folder ? [name, ...path] : path))
+/** Returns the components of a file's path as the torrent spells them, with the directory of the layout. */
+export function pathAsInTorrent(
+  { files, folder, name }: Contents,
+  file: number,
+  layout?: ContentLayout,
+): readonly string[] {
+  const { path } = files[file]!
+  if (folder) return layout === 'no-subfolder' ? path : [name, ...path]
+  return layout === 'subfolder' ? [splitExtension(name)[0], ...path] : path
+}
+
+export const pathsAsInTorrent = (contents: Contents, layout?: ContentLayout): (readonly string[])[] =>
+  contents.files.map((_, file) => pathAsInTorrent(contents, file, layout))
 
 /** Returns the components of each file's path below the download directory, in the torrent's order. */
-export const sanitizedFilePaths = (contents: Contents, rules: FileNameRules): string[][] =>
-  uniquePaths(pathsAsInTorrent(contents), rules, (name) => sanitizeFileName(name, rules))
+export const sanitizedFilePaths = (
+  contents: Contents,
+  rules: FileNameRules,
+  layout?: ContentLayout,
+): string[][] =>
+  uniquePaths(pathsAsInTorrent(contents, layout), rules, (name) => sanitizeFileName(name, rules))
 
 /** Adapts paths that exist on one file system to the rules of another. */
 export const adaptPathsToRules = (paths: readonly (readonly string[])[], rules: FileNameRules): string[][] =>

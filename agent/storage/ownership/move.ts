@@ -106,42 +106,45 @@ export async function moveFiles(
 }
 
 /**
- * Returns the path that a file gets under a new `name`. Throws EINVAL or EEXIST if it cannot have that name.
+ * Returns the path that a file gets under a new `name`, optionally in another `directory` below `root`.
+ * Throws EINVAL or EEXIST if it cannot have that name.
  */
 export async function validatedPathForNewName(
   root: string,
   paths: readonly string[],
   file: number,
   name: string,
+  directory?: readonly string[],
 ): Promise<string> {
-  const path = join(dirname(paths[file]!), name)
+  const components = [...(directory ?? paths[file]!.split(sep).slice(0, -1)), name]
+  const path = components.join(sep)
   const others = paths.filter((_, other) => other !== file)
-  const rules = await detectFileNameRules(root, [
-    ...others.map((other) => other.split(sep)),
-    [...paths[file]!.split(sep).slice(0, -1), name],
-  ])
-  if (sanitizeFileName(name, rules) !== name)
-    throw errnoError(
-      'EINVAL',
-      `cannot use ${JSON.stringify(name)} as a file name here; ${JSON.stringify(sanitizeFileName(name, rules))} would work`,
-    )
+  const rules = await detectFileNameRules(root, [...others.map((other) => other.split(sep)), components])
+  for (const part of directory === undefined ? [name] : components)
+    if (sanitizeFileName(part, rules) !== part)
+      throw errnoError(
+        'EINVAL',
+        `cannot use ${JSON.stringify(part)} as a file name here; ${JSON.stringify(sanitizeFileName(part, rules))} would work`,
+      )
   if (path === paths[file]) return path
   const taken = new Set(
     others.flatMap((other) => [other, ...parentDirectoriesOf(other)]).map(rules.toComparisonKey),
   )
-  if (taken.has(rules.toComparisonKey(path)) || (await exists(join(root, path))))
+  const isBelowFile = others.some((other) => path.startsWith(other + sep))
+  if (isBelowFile || taken.has(rules.toComparisonKey(path)) || (await exists(join(root, path))))
     throw errnoError('EEXIST', `cannot rename to ${join(root, path)}: the name is taken; choose another one`)
   return path
 }
 
 /**
- * Renames one file of a closed torrent within its directory. The result lists the file if it also remains
+ * Renames one file of a closed torrent. The result lists the file if it also remains
  * under its old name.
  */
 export async function renameTorrentFile(
   data: TorrentFilesContext,
   file: number,
   name: string,
+  directory?: readonly string[],
 ): Promise<KeptFile[]> {
   const { ledger } = data
   await recoverInterruptedTransfers(ledger)
@@ -150,6 +153,7 @@ export async function renameTorrentFile(
     ledger.files.map((record) => record.path),
     file,
     name,
+    directory,
   )
   return await relocateFiles(data, ledger.root, new Map([[file, path]]), async () => {})
 }

@@ -3,6 +3,7 @@
 
 import { constants } from 'node:fs'
 import { join, sep } from 'node:path'
+import type { ContentLayout } from '../../../lib/wire/agent/control.ts'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
 import {
@@ -38,6 +39,7 @@ export type PrepareFilesOptions = Omit<InspectOptions, 'needsOwnershipDecision'>
   readonly published?: boolean
   /** Paths below the download directory, by file index, that replace the torrent's own names. */
   readonly customPaths?: Readonly<Record<number, string>>
+  readonly contentLayout?: ContentLayout
   /** False for a file that the user has skipped. Such a file may be missing. */
   readonly isFileWanted?: (file: number) => boolean
   /** Called with the old and new path when a file or the whole torrent continues under another name. */
@@ -99,23 +101,39 @@ export async function needsV2HashesToCheckFiles(
   if (ledger.hasFinalPaths || options.published || verifier.knowsAllExpectedHashes()) return false
   const paths = await preferredFilePaths(contents, root, options)
   ledger.setTentativePaths(root, paths, 'none')
-  return await exists(join(root, firstPathComponent(paths[0]!)))
+  return await hasTopLevelName(root, paths, exists)
+}
+
+/** True if `test` accepts one of the files or directories that `paths` have directly in `root`. */
+export async function hasTopLevelName(
+  root: string,
+  paths: readonly string[],
+  test: (path: string) => Promise<boolean>,
+): Promise<boolean> {
+  for (const name of new Set(paths.map(firstPathComponent))) if (await test(join(root, name))) return true
+  return false
 }
 
 /** Returns the path of each file below `root` that the torrent tries first. */
 export async function preferredFilePaths(
   contents: Contents,
   root: string,
-  { customPaths, published }: Partial<Pick<PrepareFilesOptions, 'customPaths' | 'published'>> = {},
+  {
+    customPaths,
+    published,
+    contentLayout,
+  }: Pick<PrepareFilesOptions, 'customPaths' | 'published' | 'contentLayout'> = {},
 ): Promise<string[]> {
   // Published files already have their names, and a probe would write to the user's directory.
   const rules = await detectFileNameRules(root, published ? [] : pathsAsInTorrent(contents))
-  return sanitizedFilePaths(contents, rules).map((path, file) => customPaths?.[file] ?? path.join(sep))
+  return sanitizedFilePaths(contents, rules, contentLayout).map(
+    (path, file) => customPaths?.[file] ?? path.join(sep),
+  )
 }
 
 /**
  * Chooses a new torrent's top-level file or directory name. It tries `name`, `name (2)` and so on, until the
- * paths are free or already hold the torrent's data.
+ * paths are free or already hold the torrent's data. Files without a common directory get one only then.
  */
 async function chooseNonConflictingPaths(
   data: TorrentFilesContext,
@@ -130,15 +148,16 @@ async function chooseNonConflictingPaths(
   }
   if ((await disk.registry.boundary.accessZoneOf(root, root)) === 'reserved')
     throw errnoError('EACCES', `cannot download to ${root}: it holds the agent's own state; move the torrent`)
-  const top = firstPathComponent(paths[0]!)
+  const first = firstPathComponent(paths[0]!)
+  const isLoose = paths.some((path) => firstPathComponent(path) !== first)
+  const top = isLoose ? (await preferredFilePaths(layout.contents, root)).map(firstPathComponent)[0]! : first
   for (let number = 1; ; number++) {
-    const name = number === 1 ? top : withNumberSuffix(top, number, !layout.contents.folder)
-    if (await disk.registry.boundary.containsAgentDataDir(join(root, name))) continue
-    ledger.setTentativePaths(
-      root,
-      paths.map((path) => name + path.slice(firstPathComponent(path).length)),
-      'none',
-    )
+    const name = withNumberSuffix(top, number, top === paths[0] && !isLoose)
+    const candidates =
+      number === 1 ? paths : paths.map((path) => (isLoose ? join(name, path) : name + path.slice(top.length)))
+    if (await hasTopLevelName(root, candidates, (path) => disk.registry.boundary.containsAgentDataDir(path)))
+      continue
+    ledger.setTentativePaths(root, candidates, 'none')
     const inspection = await markTakenPathsAsConflicts(data, await inspectTorrentFiles(data, options))
     if (pathsHoldUnrelatedFiles(data, inspection)) continue
     if (number > 1) options.onFileNameConflict?.(join(root, top), join(root, name))
@@ -157,7 +176,11 @@ async function markTakenPathsAsConflicts(
   const { root, files } = ledger
   const reserved = await disk.registry.pathsReservedByOthers(ledger, root, firstPathComponent(files[0]!.path))
   const paths = new TorrentPathManager(ledger, disk.registry)
-  const topExists = await exists(join(root, firstPathComponent(files[0]!.path)))
+  const topExists = await hasTopLevelName(
+    root,
+    files.slice(0, -1).map(({ path }) => path),
+    exists,
+  )
   const verdicts = [...inspection.verdicts]
   for (const [file, { padding }] of layout.contents.files.entries()) {
     if (padding || verdicts[file] !== 'absent') continue

@@ -25,7 +25,7 @@ export type FileDeletionResult = {
   readonly error: Error | null
 }
 
-export type DeleteOptions = Pick<PrepareFilesOptions, 'customPaths'> & {
+export type DeleteOptions = Pick<PrepareFilesOptions, 'customPaths' | 'contentLayout'> & {
   /** Also delete files that the agent did not create, if they hold the torrent's data. */
   readonly includePreexistingFiles: boolean
 }

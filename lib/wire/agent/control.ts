@@ -68,6 +68,13 @@ const dataSaverSchema = v.optional(v.boolean(), false)
 /** Include the tracker URLs, web seeds and comments that can contain a passkey. */
 const includePasskeysSchema = v.optional(v.boolean(), false)
 
+/**
+ * Where a torrent's files go below its folder. `subfolder` gives a single file a directory with its name,
+ * without the extension. `no-subfolder` leaves out the torrent's own directory.
+ */
+const contentLayoutSchema = v.picklist(['original', 'subfolder', 'no-subfolder'])
+export type ContentLayout = v.InferOutput<typeof contentLayoutSchema>
+
 /** Lets the agent overwrite existing files that differ from the torrent, instead of using another name. */
 const overwriteSchema = v.optional(v.boolean(), false)
 
@@ -93,6 +100,9 @@ export const Command = v.variant('command', [
     sequential: v.optional(v.boolean(), false),
     labels: v.optional(labelListSchema, []),
     category: v.optional(categoryNameSchema),
+    /** As in `set-category`. It changes the default of `folder`. */
+    autoManaged: v.optional(v.boolean()),
+    contentLayout: v.optional(contentLayoutSchema),
     goal: v.optional(goalOverridesSchema),
     /** Replaces `Settings.incompleteDir` for this torrent. */
     incompleteDir: v.optional(settingsFields.incompleteDir),
@@ -145,7 +155,8 @@ export const Command = v.variant('command', [
   v.strictObject({ ...commonFields, command: v.literal('remove-category'), name: categoryNameSchema }),
   /**
    * Puts torrents in a category, which is created if it is unknown. Null means no category. With `move`,
-   * their files move to the category's folder. Result: `KeptFiles`.
+   * their files move to the category's folder. `autoManaged` is qBittorrent's automatic torrent management:
+   * it implies `move`, and a category without a folder then has one with its name. Result: `KeptFiles`.
    */
   v.strictObject({
     ...commonFields,
@@ -153,6 +164,7 @@ export const Command = v.variant('command', [
     torrents: infoHashListSchema,
     category: v.nullable(categoryNameSchema),
     move: v.optional(v.boolean()),
+    autoManaged: v.optional(v.boolean()),
   }),
   /**
    * Edits a torrent's trackers, or only lists them. `remove` and `from` are whole URLs from an earlier
@@ -280,8 +292,9 @@ export const Command = v.variant('command', [
     folder: textSchema,
   }),
   /**
-   * Renames one file, even if it is not downloaded yet. `name` is not a path: the file stays in its folder.
-   * Result: `KeptFiles`.
+   * Renames one file, even if it is not downloaded yet. `name` is not a path. The file stays in its
+   * directory, unless `directory` has the components of another one below the torrent's folder. Result:
+   * `KeptFiles`.
    */
   v.strictObject({
     ...commonFields,
@@ -289,6 +302,7 @@ export const Command = v.variant('command', [
     torrent: infoHashSchema,
     file: nonNegativeIntegerSchema,
     name: textSchema,
+    directory: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
   }),
   v.strictObject({
     ...commonFields,
@@ -442,12 +456,15 @@ export type TorrentRow = {
   /** The folder that contains its file or its own folder. */
   readonly folder: string
   /**
-   * The real path of its only file, or else of its directory. Null until it has started for the first time.
+   * The path of its only file, or else of its directory. Null until the metadata is known. The first start
+   * chooses another one if it is taken.
    */
   readonly path: string | null
   /** While it is in the incomplete directory: the folder that it moves to when it is complete. */
   readonly finalFolder: string | null
   readonly category: string | null
+  /** True if a change of its category through the qBittorrent API moves it. */
+  readonly autoManaged?: boolean
   /** The v2 info-hash as 64 hex digits, or null if it has none. */
   readonly infoHashV2: string | null
   /** Size of all files, including skipped and pad files. Null until the metadata is known. */

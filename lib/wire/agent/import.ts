@@ -49,6 +49,7 @@ export const importedTorrentSchema = v.strictObject({
   tiers: v.pipe(v.array(urlListSchema), v.maxLength(1000)),
   webSeeds: urlListSchema,
   category: v.nullable(categoryNameSchema),
+  autoManaged: v.optional(v.boolean(), false),
   labels: labelListSchema,
   goal: goalOverridesSchema,
   paused: v.boolean(),

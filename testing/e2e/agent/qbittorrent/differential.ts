@@ -7,7 +7,8 @@ import { linkSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Seeder, type TestTorrent, testTorrent } from '@skep/agent/test/seeder.case.ts'
 import { startAgent } from '@skep/testing/harness/agent.ts'
-import { type ApiServer, type Json, startQbittorrent, startSkep, TIMEOUT_MS } from './servers.ts'
+import { compareWithQbittorrent, type Observe, pick } from './compare.ts'
+import { type ApiServer, type Json, TIMEOUT_MS } from './servers.ts'
 
 /** The fields of `torrents/info` that Sonarr and cross-seed read, without those that depend on timing. */
 const ROW_FIELDS = [
@@ -31,11 +32,6 @@ const PREFERENCES = [
   'max_ratio_act',
 ]
 const UNKNOWN_HASH = 'f'.repeat(40)
-
-type Observe = (step: string, observation: unknown) => void
-
-const pick = (object: Json, keys: readonly string[]): Json =>
-  Object.fromEntries(keys.map((key) => [key, object[key]]))
 
 /** The calls with which Sonarr tests its settings. */
 async function connect(server: ApiServer, observe: Observe): Promise<void> {
@@ -98,15 +94,12 @@ async function download(
   return row
 }
 
-async function runSonarrSequence(server: ApiServer, home: string, torrent: TestTorrent): Promise<Json> {
-  const observations: Json = {}
-  const observe: Observe = (step, observation) => {
-    // qBittorrent 5 renamed the state `pausedUP`.
-    const text = JSON.stringify(observation)
-      .replaceAll(server.downloads, 'DOWNLOADS')
-      .replace('pausedUP', 'stoppedUP')
-    observations[step] = JSON.parse(text)
-  }
+async function runSonarrSequence(
+  server: ApiServer,
+  observe: Observe,
+  home: string,
+  torrent: TestTorrent,
+): Promise<void> {
   const [seeder, leecher] = await Promise.all([Seeder.open(), startAgent({ home })])
   try {
     const { infoHash: hash, files } = torrent
@@ -153,20 +146,13 @@ async function runSonarrSequence(server: ApiServer, home: string, torrent: TestT
     observe('list after delete', await server.getJson('torrents/info'))
     for (const { path, data } of files)
       assert.ok(readFileSync(join(library, path.split('/')[1]!)).equals(data))
-    return observations
   } finally {
     seeder.close()
-    await Promise.all([leecher.program.stop(), server.program.stop()])
+    await leecher.program.stop()
   }
 }
 
 export async function compareSonarrSequence(folder: string): Promise<string> {
   const torrent = testTorrent('Show.S01', { 'e1.mkv': randomBytes(300_000), 'e2.mkv': randomBytes(200_000) })
-  const [expected, actual] = await Promise.all(
-    [startQbittorrent, startSkep].map(async (start, i) =>
-      runSonarrSequence(await start(join(folder, start.name)), join(folder, `leecher-${i}`), torrent),
-    ),
-  )
-  assert.deepEqual(actual, expected)
-  return `${Object.keys(expected!).length} observations are equal`
+  return await compareWithQbittorrent(folder, (...context) => runSonarrSequence(...context, torrent))
 }

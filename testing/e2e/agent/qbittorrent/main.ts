@@ -11,9 +11,10 @@ import { installPackages } from '@skep/testing/tools/packages.ts'
 import { CONSUMERS } from './consumers.ts'
 import { compareCpu } from './cpu.ts'
 import { compareSonarrSequence } from './differential.ts'
+import { compareOrganizing } from './organizing.ts'
 import { startSkep } from './servers.ts'
 
-const COMPARISONS = { sonarr: compareSonarrSequence, cpu: compareCpu }
+const COMPARISONS = { sonarr: compareSonarrSequence, organizing: compareOrganizing, cpu: compareCpu }
 const SCENARIO_NAMES = [...Object.keys(COMPARISONS), ...Object.keys(CONSUMERS)]
 
 async function runConsumers(suite: Suite, names: readonly string[]): Promise<void> {
@@ -47,7 +48,7 @@ await runSuite<{ full?: true; only?: string[] }>(command, {
       reportMissingPrerequisite('qbittorrent-nox', 'install the Debian package')
       return 'skipped'
     }
-    const names = only ?? (full ? SCENARIO_NAMES : ['sonarr'])
+    const names = only ?? (full ? SCENARIO_NAMES : ['sonarr', 'organizing'])
     for (const [name, compare] of Object.entries(COMPARISONS))
       if (names.includes(name)) await suite.scenario(name, () => compare(join(suite.folder, name)))
     const consumers = names.filter((name) => name in CONSUMERS)

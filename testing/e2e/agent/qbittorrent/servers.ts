@@ -97,6 +97,7 @@ Session\DHTEnabled=false
 Session\LSDEnabled=false
 Session\QueueingSystemEnabled=false
 Session\MultiConnectionsPerIp=true
+Session\DisableAutoTMMTriggers\CategorySavePathChanged=false
 Session\BTProtocol=TCP
 Session\InterfaceAddress=127.0.0.1
 Session\Port=${peerPort}
