@@ -17,6 +17,7 @@ import { loadSource } from '../library/source.ts'
 import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
 import { DataDirInUseError } from '../startup/agent.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
+import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import {
   addNetworkFlags,
   agentOptionsOf,
@@ -40,6 +41,8 @@ export const newDownloadCommand = () =>
         'File to download: a number from --list, a path, a directory or a pattern such as "*.jpg". Can be repeated.',
         appendValue,
       )
+      .option('--overwrite', 'Repair existing files that differ in place.')
+      .option('--keep-both', 'Leave files that differ as they are, and continue on numbered copies.')
       .option('--seed', 'Keep seeding after the download, until Ctrl-C.')
       .option('--timeout <duration>', 'Give up when no data has arrived for this long, or none.', '5m'),
   ).addHelpText(
@@ -70,7 +73,9 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
   try {
     torrent = await agent.add(
       source,
-      list ? { select: () => false } : { dir, select: patterns && filterOf(patterns) },
+      list
+        ? { select: () => false }
+        : { dir, select: patterns && filterOf(patterns), onConflict: conflictChoiceOf(command.opts()) },
     )
     torrent.on('progress', (status) =>
       line.show(

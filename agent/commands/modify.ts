@@ -42,7 +42,7 @@ export const MODIFY_COMMANDS: readonly AgentSubcommand[] = [
     args: [TORRENTS_ARGUMENT],
     options: [
       ['--data', 'Also delete the files that the agent downloaded, unless they were modified or are shared.'],
-      ['--adopted', "With --data: also delete the torrents' files that the agent did not create."],
+      ['--adopted', 'With --data: also delete verified files that the agent did not download.'],
     ],
     run: runRemoveCommand,
   },
@@ -61,7 +61,8 @@ export const MODIFY_COMMANDS: readonly AgentSubcommand[] = [
     summary: 'Recheck all files, and download missing or corrupt pieces.',
     args: [TORRENTS_ARGUMENT],
     options: [
-      ['--overwrite', 'Repair modified files in place. Default: keep them and continue on a copy.'],
+      ['--overwrite', 'Repair files that differ in place, including their other hard links.'],
+      ['--keep-both', 'Leave files that differ as they are, and continue on numbered copies.'],
       ['--wait', 'Show progress and exit when all data is verified.'],
     ],
     run: createStateCommandAction('verify'),
@@ -119,7 +120,13 @@ function createStateCommandAction(command: TorrentStateCommand) {
     const torrents = infoHashesOf(selected)
     // The argument `all` selects nothing if the agent has no torrents, which is not an error.
     if (torrents.length > 0)
-      await client.request({ command, torrents, overwrite: options.overwrite, force: options.force })
+      await client.request({
+        command,
+        torrents,
+        overwrite: options.overwrite,
+        keepBoth: options.keepBoth,
+        force: options.force,
+      })
     const finished = selected.filter(({ state, goalReached }) => state === 'paused' && goalReached)
     if (command === 'resume' && options.force !== true && finished.length > 0)
       context.printToStderr(
@@ -151,7 +158,8 @@ async function runRemoveCommand(context: CommandContext, ...args: string[]): Pro
 
 const KEPT_FILE_REASON_TEXTS: Readonly<Record<KeptFile['reason'], string>> = {
   adopted: 'the agent did not create it',
-  modified: 'another program has changed it',
+  published: 'it is published',
+  modified: 'it has other content than the torrent',
   shared: 'another torrent uses it',
   outside: 'a symbolic link leads out of the allowed directories',
   unreachable: 'the directory is missing, so nothing in it was deleted',

@@ -54,6 +54,8 @@ export type AddOptions = {
   readonly dir?: string
   /** Chooses the files to download. If it chooses none, nothing is written to `dir`. */
   readonly select?: FileFilter | undefined
+  /** What to do with a file that is only partly the torrent's. Without a choice, the torrent fails. */
+  readonly onConflict?: 'repair' | 'keep-both' | undefined
   /** Cancels the download of a .torrent file from a URL. */
   readonly signal?: AbortSignal | undefined
 }
@@ -93,8 +95,8 @@ export class Agent implements AsyncDisposable {
         dataDir === options.dataDir ? [] : [() => rm(dataDir, { recursive: true, force: true })],
     }
     try {
-      // A saved torrent continues only when the caller adds it again.
-      return new Agent(await openSession(context, { paused: true }), context)
+      // A saved torrent continues only when the caller adds it again. `done` promises verified files.
+      return new Agent(await openSession(context, { paused: true }, false), context)
     } catch (error) {
       await runShutdownCleanups(context)
       throw error
@@ -106,7 +108,10 @@ export class Agent implements AsyncDisposable {
    * URL, path or bytes of a .torrent file. Data that is already in `dir` is checked and used. Rejects if the
    * torrent is already running.
    */
-  async add(source: string | Uint8Array, { dir = '.', select, signal }: AddOptions = {}): Promise<Torrent> {
+  async add(
+    source: string | Uint8Array,
+    { dir = '.', select, onConflict, signal }: AddOptions = {},
+  ): Promise<Torrent> {
     const session = this.#session
     const found = await loadSource(source, this.#context.config, this.#withClosing(signal))
     await makeFolder(dir)
@@ -128,8 +133,8 @@ export class Agent implements AsyncDisposable {
       )
     )
       session.context.trackerClient.addToAllowlist(urls)
-    const { infoHash } = await session.add(found, { folder, untilMetadata: select !== undefined })
-    return new Torrent(session, infoHash, this.#closing.signal, { link: found.link, select })
+    const { infoHash } = await session.add(found, { folder, untilMetadata: Boolean(select ?? onConflict) })
+    return new Torrent(session, infoHash, this.#closing.signal, { link: found.link, select, onConflict })
   }
 
   /**

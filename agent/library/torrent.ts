@@ -9,6 +9,7 @@ import { filePrioritiesFromMagnet, peersInMagnetLink } from '../session/sources.
 import { CommandError } from '../session/state/command-error.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
+import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import { WAITING_FOR_PIECE_HASHES } from '../storage/store.ts'
 
 const PROGRESS_INTERVAL_MS = 250
@@ -23,7 +24,11 @@ export type TorrentStatus = Pick<
   | ('downloadedBytes' | 'uploadedBytes' | 'downBytesPerSecond' | 'upBytesPerSecond')
 >
 type Cancellable = { readonly signal?: AbortSignal | undefined }
-type Selection = { readonly link: string | null; readonly select: FileFilter | undefined }
+type Selection = {
+  readonly link: string | null
+  readonly select: FileFilter | undefined
+  readonly onConflict: ConflictChoice | undefined
+}
 
 /**
  * Emits `progress` up to four times per second while its status changes. The calls that wait reject if the
@@ -103,7 +108,7 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
   }
 
   /** Waits for the metadata, applies the selection, and starts the download. */
-  async #start({ link, select }: Selection): Promise<void> {
+  async #start({ link, select, onConflict }: Selection): Promise<void> {
     const handle = this.#handle
     const resume = async (): Promise<void> => {
       if (handle.record.paused) await this.#session.resume([handle])
@@ -112,7 +117,7 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
     }
     if (handle.contents === null) {
       await resume()
-      if (select !== undefined) await handle.updateRecord({ untilMetadata: true })
+      if (select ?? onConflict) await handle.updateRecord({ untilMetadata: true })
     }
     await this.#until(() => handle.contents !== null)
     const inLink = filePrioritiesFromMagnet(link, handle.contents!)
@@ -122,6 +127,7 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
       return { file: row.file, priority: isSelected ? 'normal' : 'skip', was: row.priority } as const
     })
     await handle.setPriorities({ files: files.filter(({ priority, was }) => priority !== was) })
+    if (onConflict) await handle.requestRecheck(onConflict)
     if (files.some(({ priority }) => priority !== 'skip')) await resume()
     this.#isReady = true
   }

@@ -16,6 +16,7 @@ import type { TransferTotals } from '../engine/peer-manager.ts'
 import { newAddressPolicy } from '../network/address-policy.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
+import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import { createTorrent } from './create/create.ts'
 import { exportForSharing } from './export.ts'
 import { importTorrent } from './import.ts'
@@ -78,6 +79,7 @@ export class CommandHandler implements ControlledAgent {
       cluster,
       trackers: this.maskedTrackerUrls,
       categories: session.settingsStore.categories,
+      keptFiles: session.keptFiles,
       dhtNodes: dht?.countGoodNodes() ?? null,
       ...session.transferSummary(),
     }
@@ -179,11 +181,13 @@ export class CommandHandler implements ControlledAgent {
         return this.runDatasetCommand(command)
       case 'browse':
         return await session.allowedPaths.listDirectory(command.path)
-      case 'verify':
+      case 'verify': {
+        const onConflict = conflictChoiceOf(command)
         await Promise.all(
-          session.requireTorrents(command.torrents).map((entry) => entry.requestRecheck(command.overwrite)),
+          session.requireTorrents(command.torrents).map((entry) => entry.requestRecheck(onConflict)),
         )
         return null
+      }
       case 'prioritize':
         await session.requireTorrent(command.torrent).setPriorities(command)
         return null

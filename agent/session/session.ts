@@ -1,6 +1,7 @@
 // The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
@@ -39,6 +40,8 @@ const FILE_SCAN_INTERVAL_MS = 2000
 const FILES_PER_SCAN = 100
 /** A dormant torrent counts as at least this many files, because waking it checks them anyway. */
 const MIN_FILES_PER_DORMANT_TORRENT = 10
+/** At startup, a torrent that must hash its files delays the next one by at most this time. */
+const MAX_START_WAIT_MS = 100
 const MAX_TORRENTS = 100_000
 
 /** The fields of a new torrent's record that differ from the defaults. `folder` is its destination. */
@@ -62,6 +65,8 @@ export class Session {
   readonly scheduler: TorrentScheduler = new TorrentScheduler(this)
   readonly allowedPaths: AllowedPaths
   readonly context: SessionContext
+  /** The latest files that removals have kept, newest first. */
+  keptFiles: readonly KeptFile[] = []
   private activeRateLimits: ActiveRateLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
   private readonly pendingRemovals = new Map<string, Promise<unknown>>()
@@ -123,7 +128,8 @@ export class Session {
   }
 
   private async startAllTorrents(): Promise<void> {
-    for (const entry of this.torrents.values()) await entry.startOrStopAsConfigured()
+    for (const entry of this.torrents.values())
+      await Promise.race([entry.startOrStopAsConfigured(), sleep(MAX_START_WAIT_MS)])
   }
 
   private async scanForChangedFiles(): Promise<void> {
@@ -295,7 +301,7 @@ export class Session {
 
   /**
    * Removes torrents. With `data`, it deletes the files that the agent created. With `adopted`, it also
-   * deletes preexisting files that hold the torrent's data. Rejects if a file cannot be deleted; the torrents
+   * deletes other files that pass their hashes. Rejects if a file cannot be deleted; the torrents
    * are removed even then.
    */
   async remove(entries: readonly TorrentHandle[], data: boolean, adopted = false): Promise<Removed> {
@@ -317,7 +323,13 @@ export class Session {
       return removal
     })
     await Promise.allSettled(removals)
-    return await combineDeletionResults((await Promise.all(removals)).filter((deletion) => deletion !== null))
+    const removed = await combineDeletionResults((await Promise.all(removals)).filter((one) => one !== null))
+    const { kept, keptCount: count } = removed
+    if (count > 0) {
+      this.context.log.warn({ count, first: kept[0] }, 'kept files of a deleted torrent')
+      this.keptFiles = summarizeKeptFiles([...kept, ...this.keptFiles]).kept
+    }
+    return removed
   }
 
   /**

@@ -72,7 +72,7 @@ export const transferTotalsOf = (
 
 type TorrentRowInput = Pick<
   TorrentRow,
-  'state' | 'problem' | 'slowed' | 'goalReached' | 'path' | 'queuePosition' | 'peers'
+  'state' | 'problem' | 'hasConflict' | 'slowed' | 'goalReached' | 'path' | 'queuePosition' | 'peers'
 > & {
   readonly record: TorrentRecord
   readonly contents: Contents | null

@@ -1,6 +1,7 @@
 // Connects a torrent of the session to its files. It loads the ownership ledger, and moves, renames and
 // deletes files while the torrent is closed. The ownership rules are in agent/storage/ownership/.
 
+import { writeFile } from 'node:fs/promises'
 import { basename, join, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
 import type { Command, KeptFile } from '@skep/wire/agent/control.ts'
@@ -9,6 +10,7 @@ import type { FileState } from '../storage/fs/file-state.ts'
 import {
   directoryIdOf,
   exists,
+  hasSameSize,
   isFileStatUnchanged,
   statRegularFile,
   statRegularFiles,
@@ -20,17 +22,19 @@ import { deletePartsFile } from '../storage/guard/paths.ts'
 import { firstPathComponent } from '../storage/guard/registry.ts'
 import type { SharedDiskResources } from '../storage/io/disk.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
+import { encodeResumeData } from '../storage/io/resume.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
 import { moveFiles, renameTorrentFile, validatedPathForNewName } from '../storage/ownership/move.ts'
 import { hasTopLevelName, preferredFilePaths } from '../storage/ownership/place.ts'
 import { deleteFiles, type FileDeletionResult } from '../storage/ownership/remove.ts'
 import {
+  leftoverPathOf,
   loadResumeData,
   loadTorrentFilesContext,
   type StoreOptions,
   type TorrentFilesOptions,
 } from '../storage/store.ts'
-import { hasBit } from '../torrent/state/bitfield.ts'
+import { countSetBits } from '../torrent/state/bitfield.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import type { SessionContext } from './context.ts'
 import { nonPadFileIndexes } from './state/priorities.ts'
@@ -60,10 +64,13 @@ export class TorrentFiles {
   private readonly owner: OwningTorrent
   private readonly disk: SharedDiskResources
   private readonly resumeDataPath: string
+  private readonly verifyLazily: boolean
 
   /** The torrent's metadata must already be known. */
-  constructor(owner: OwningTorrent, { peerManager: { disk }, recordStore }: SessionContext) {
-    const { infoHash } = owner.record
+  constructor(owner: OwningTorrent, { peerManager: { disk }, recordStore, verifiesLazily }: SessionContext) {
+    const { infoHash, datasetRole } = owner.record
+    // Pods read a dataset's files directly.
+    this.verifyLazily = verifiesLazily && datasetRole === null
     this.owner = owner
     this.disk = disk
     this.resumeDataPath = recordStore.resumeDataPath(infoHash)
@@ -100,8 +107,14 @@ export class TorrentFiles {
       customPaths: record.customPaths,
       contentLayout: record.contentLayout,
       published: record.published,
+      verifyLazily: this.verifyLazily,
       isFileWanted: (file) => record.files[file] !== 'skip',
     }
+  }
+
+  /** True if files wait for the user to choose a repair or a copy. */
+  get hasConflict(): boolean {
+    return this.ledger.files.some(({ differs }) => differs)
   }
 
   /** The paths of all files below the download directory. Empty until the torrent has started. */
@@ -130,19 +143,21 @@ export class TorrentFiles {
   }
 
   /**
-   * Returns the bitfield and the files' fingerprint if the resume data has all pieces and no file has changed
-   * since it was saved. Otherwise, or if the torrent has too many files to be dormant, returns null.
+   * Returns the bitfield and the files' fingerprint if the resume data has all pieces and no file must be
+   * hashed now. Otherwise, or if the torrent has too many files to be dormant, returns null.
    */
   async checkCompleteAndUnchanged(): Promise<{ have: Uint8Array; fingerprint: number } | null> {
     const { contents, files, hasFinalPaths, isUncheckedSinceLoad } = this.ledger
     if (!hasFinalPaths || contents.files.length > MAX_FILES_OF_DORMANT_TORRENT) return null
-    if (files.some(({ dirty, transfer }) => transfer || (dirty && isUncheckedSinceLoad))) return null
+    if (files.some(({ dirty, transfer, differs }) => transfer || differs || (dirty && isUncheckedSinceLoad)))
+      return null
     const saved = await loadResumeData(contents, this.resumeDataPath)
-    if (saved === null || saved.unverifiedFiles.size > 0) return null
-    for (let piece = 0; piece < contents.piecesCount; piece++) if (!hasBit(saved.have, piece)) return null
+    if (saved === null || saved.unverifiedFiles.size > 0 || countSetBits(saved.have) < contents.piecesCount)
+      return null
     const stats = await this.statFiles()
+    const isTrusted = this.verifyLazily ? hasSameSize : isFileStatUnchanged
     const isUnchanged = contents.files.every(
-      ({ padding }, file) => padding || isFileStatUnchanged(saved.fileStats[file]!, stats[file]!),
+      ({ padding }, file) => padding || isTrusted(saved.fileStats[file]!, stats[file]!),
     )
     return isUnchanged ? { have: saved.have, fingerprint: await this.fingerprint(stats) } : null
   }
@@ -255,10 +270,23 @@ export class TorrentFiles {
    */
   async deleteDataFiles(includePreexistingFiles: boolean): Promise<FileDeletionResult> {
     return await deleteFiles(await this.loadTorrentData({}), this.owner.record.folder, {
+      ...this.owner.record,
       includePreexistingFiles,
-      customPaths: this.owner.record.customPaths,
-      contentLayout: this.owner.record.contentLayout,
     })
+  }
+
+  /**
+   * Remembers the files of an unfinished download that is removed without its data. If it is added again, the
+   * unchanged ones resume in place, although their half-written pieces look like edits.
+   */
+  async saveLeftovers(): Promise<void> {
+    const { contents, files } = this.ledger
+    const saved = await loadResumeData(contents, this.resumeDataPath)
+    if (saved === null || countSetBits(saved.have) === contents.piecesCount) return
+    const fileStats = files.map(({ role, inherited }, file) =>
+      role === 'created' && !inherited ? saved.fileStats[file]! : null,
+    )
+    await writeFile(leftoverPathOf(this.resumeDataPath), encodeResumeData(contents, { ...saved, fileStats }))
   }
 
   /**

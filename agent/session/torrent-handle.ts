@@ -18,6 +18,7 @@ import { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun, TorrentRunCallbacks } from '../engine/torrent-loop.ts'
 import { DataUnavailableError } from '../storage/guard/errors.ts'
+import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import type { SessionContext } from './context.ts'
@@ -126,7 +127,7 @@ export class TorrentHandle {
   /** True once the torrent is removed. Its state is no longer saved. */
   private isRemoved = false
   /** The pending `verify` request, or null. If it is set, the torrent's next start hashes all files. */
-  private pendingRecheck: { readonly overwrite: boolean } | null
+  private pendingRecheck: { readonly onConflict?: ConflictChoice | undefined } | null
   /** True if the torrent must be reopened to check or move its files, whether it is running or paused. */
   private needsReopen: boolean
   /** Tail of the queue that serializes lifecycle operations. */
@@ -145,7 +146,7 @@ export class TorrentHandle {
     this.eventLog = new EventLog(context.now)
     this.activity = new TorrentActivity(record)
     // Repeat an interrupted `verify`, but without `--overwrite`: the user may have edited the files since.
-    this.pendingRecheck = record.verifying ? { overwrite: false } : null
+    this.pendingRecheck = record.verifying ? {} : null
     this.needsReopen = contents !== null && record.previousFolders.length > 0
     this.fileManager = contents === null ? null : new TorrentFiles(this, context)
     this.updateIndexes()
@@ -332,6 +333,7 @@ export class TorrentHandle {
       phase.secondsUntilDormant = DORMANT_AFTER_SECONDS
       if (phase.run.isIdleSeed) void this.enqueue(async () => this.phase === phase && this.sleepIfUnchanged())
     }
+    if (run?.hasChangedFiles && !this.needsReopen) this.restart()
     if (hasChanged) this.cachedStatusRow = null
     if (this.hasTemporaryPaths ? run?.isComplete : this.awaitsHook) void this.finishDownload()
   }
@@ -406,18 +408,17 @@ export class TorrentHandle {
   }
 
   /**
-   * Starts a recheck of all files. Missing files are downloaded again. With `overwrite`, files that differ
-   * are repaired in place. Resolves once the request is saved. Rejects if the metadata is unknown, or if
-   * `overwrite` is set for a published torrent.
+   * Starts a recheck of all files. Missing files are downloaded again. Resolves once the request is saved.
+   * Rejects if the metadata is unknown, or if a published torrent is to be repaired.
    */
-  async requestRecheck(overwrite: boolean): Promise<void> {
+  async requestRecheck(onConflict?: ConflictChoice): Promise<void> {
     if (this.contents === null) throw metadataUnknownError()
-    if (overwrite && this.record.published)
+    if (onConflict === 'repair' && this.record.published)
       throw new CommandError(
         'impossible',
         `cannot overwrite the files of ${this.record.name}: published files are read-only`,
       )
-    this.pendingRecheck = { overwrite }
+    this.pendingRecheck = { onConflict }
     this.restart()
     await this.updateRecord({ verifying: true })
   }
@@ -429,11 +430,7 @@ export class TorrentHandle {
    */
   async scanFilesForChanges(limit: number): Promise<number> {
     const { phase, unavailableFiles } = this
-    if (phase.kind === 'running') {
-      const checked = await phase.run.scanForChangedFiles(limit)
-      if (phase.run.hasChangedFiles && this.phase === phase) this.restart()
-      return checked
-    }
+    if (phase.kind === 'running') return await phase.run.scanForChangedFiles(limit)
     if (phase.kind === 'dormant') {
       if ((await this.fileManager!.fingerprint()) !== phase.fingerprint) void this.wake()
       return this.contents!.files.length
@@ -796,7 +793,9 @@ export class TorrentHandle {
       hashingStartedAtMs,
       folder: this.record.folder,
       rehashAllFiles: recheck !== null,
-      overwrite: this.record.overwrite || recheck?.overwrite === true,
+      overwrite: this.record.overwrite,
+      // No user decides for a dataset.
+      onConflict: this.record.datasetRole === null ? recheck?.onConflict : 'keep-both',
       filePriorities: numericFilePriorities(contents, this.record.files),
       pieceLayers: contents.pieceLayers,
       webSeeds: {
@@ -912,6 +911,7 @@ export class TorrentHandle {
     this.isRemoved = true
     const failed = (error: Error): FileDeletionResult => ({ deleted: 0, kept: [], error })
     const deletion = deleteData ? await this.fileManager?.deleteDataFiles(includeAdopted).catch(failed) : null
+    if (!deleteData) await this.fileManager?.saveLeftovers().catch(() => {})
     await this.fileManager?.releaseOwnership()
     await this.context.recordStore.deleteTorrentState(this.record.infoHash)
     return deletion ?? null
@@ -1156,6 +1156,7 @@ export class TorrentHandle {
       state,
       checkProgress,
       problem: this.errorMessage ?? this.finalMoveError ?? runningTorrent?.torrent.diskError ?? null,
+      hasConflict: state === 'failed' && this.fileManager?.hasConflict === true,
       activity,
       goalReached: record.stoppedByGoal || this.slowSeedingLimit !== null,
       path: this.fileManager?.contentPath ?? null,

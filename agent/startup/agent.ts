@@ -107,6 +107,7 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
 export async function openSession(
   context: StartupContext,
   overrides: Partial<TorrentRecord> = {},
+  verifiesLazily = true,
 ): Promise<Session> {
   const { config, log, shutdownCleanups } = context
   const { dataDir } = config
@@ -125,7 +126,7 @@ export async function openSession(
     { ...context, config: { ...config, listenPort, dht, encryption } },
     boundary,
   )
-  const session = new Session(shared, settingsStore, allowedPaths)
+  const session = new Session({ ...shared, verifiesLazily }, settingsStore, allowedPaths)
   await session.loadAndStartTorrents(overrides)
   shutdownCleanups.push(() => session.stop())
   return session

@@ -39,7 +39,7 @@ const DHT_SAVE_INTERVAL_MS = 30 * 60_000
 export async function openSharedServices(
   context: StartupContext,
   boundary: WriteBoundary,
-): Promise<SessionContext> {
+): Promise<Omit<SessionContext, 'verifiesLazily'>> {
   const { config, version, log, shutdownCleanups } = context
   const network = await openNetwork(context)
   const signer =

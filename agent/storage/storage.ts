@@ -4,11 +4,12 @@
 
 import { unpaddedPieceBytes } from '../../lib/wire/bittorrent/contents.ts'
 import { LEAF_BYTES } from '../../lib/wire/bittorrent/merkle.ts'
-import { hasBit, setBit } from '../torrent/state/bitfield.ts'
+import { countSetBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
 import { sleepUnlessAborted } from './fs/sleep.ts'
 import { FileChangedError } from './guard/errors.ts'
 import type { PieceVerifier } from './io/digest.ts'
 import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
+import { type DoubtedFileStats, DoubtedFiles } from './io/doubt.ts'
 import type { TorrentFileSet } from './io/file-set.ts'
 import { CompletedFileCheck } from './io/final-check.ts'
 import type { HashInputRange } from './io/hashing/job.ts'
@@ -55,7 +56,8 @@ export type StoreEvents = {
 class StoreClosedError extends Error {}
 
 /** The state found when the storage was opened, and the piece verifier. */
-export type InitialStoreState = Pick<ResumeData, 'have' | 'partial' | 'unverifiedFiles'> & {
+export type InitialStoreState = Pick<ResumeData, 'have' | 'partial' | 'unverifiedFiles' | 'doubtProgress'> & {
+  readonly doubtedFiles?: DoubtedFileStats
   readonly verifier: PieceVerifier
   /** Bitfield of the pieces that were hashed while opening, high bit first. */
   readonly newlyVerified: Uint8Array
@@ -77,6 +79,7 @@ export class TorrentStore implements MemoryConsumer {
   private readonly pieceBuffers: PieceBuffers
   private readonly readCache: ReadCache
   private readonly completedFileCheck: CompletedFileCheck
+  private readonly doubts: DoubtedFiles
   private readonly closeController = new AbortController()
   /** Bitfield of the pieces that have passed a hash check since the store was opened. */
   private readonly hashedSinceOpen: Uint8Array
@@ -105,7 +108,7 @@ export class TorrentStore implements MemoryConsumer {
     this.fileSet = fileSet
     this.resumeWriter = resumeWriter
     const read = (piece: number, begin: number, views: readonly Uint8Array[]): Promise<void> =>
-      this.read(piece * this.pieceLengthBytes + begin, views)
+      this.read(piece, begin, views)
     const pieceBytes = (piece: number): number => fileSet.layout.pieceBytes(piece)
     const { verifier } = found
     this.pieceBuffers = new PieceBuffers(disk.slab, {
@@ -138,6 +141,12 @@ export class TorrentStore implements MemoryConsumer {
         events.onCompleteFilesChecked()
       },
     }
+    const onPiecePassed = (): void => this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
+    this.doubts = new DoubtedFiles(
+      { ...fileCheckOptions, onPiecePassed },
+      found.doubtedFiles ?? new Map(),
+      found.doubtProgress,
+    )
     this.completedFileCheck = new CompletedFileCheck(fileCheckOptions, found.unverifiedFiles)
     disk.register(this, this.missingPieceCount > 0)
   }
@@ -211,10 +220,11 @@ export class TorrentStore implements MemoryConsumer {
    * Returns the 32-byte leaf hashes (BEP 52) of the first `lengthBytes` of a stored piece. Rejects if its
    * files cannot be opened.
    */
-  leafHashes(piece: number, lengthBytes: number): Promise<Uint8Array> {
+  async leafHashes(piece: number, lengthBytes: number): Promise<Uint8Array> {
+    await this.doubts.verify(piece)
     const work = (inputRanges: readonly HashInputRange[]): Promise<Uint8Array> =>
       this.disk.hashPool.hash({ inputRanges, pieceLengthBytes: LEAF_BYTES, kind: 'merkle' })
-    return this.fileSet.withHashInputRanges(piece * this.pieceLengthBytes, lengthBytes, work)
+    return await this.fileSet.withHashInputRanges(piece * this.pieceLengthBytes, lengthBytes, work)
   }
 
   setMaxPartialPieces(pieces: number): void {
@@ -278,6 +288,7 @@ export class TorrentStore implements MemoryConsumer {
     const { ledger } = this.fileSet.fileGuard
     if (this.resumeWriter === null || this.fileSet.recentlyWrittenFiles.size > 0) return
     for (const file of ledger.files.keys()) ledger.updateFileRecord(file, { dirty: undefined })
+    ledger.writtenRegions.clear()
     await ledger.writeSnapshotIfChanged()
   }
 
@@ -313,12 +324,15 @@ export class TorrentStore implements MemoryConsumer {
   }
 
   /**
-   * Reads a range of the torrent. It waits and retries if another program has changed the file or its
+   * Reads a range of a piece. It waits and retries if another program has changed the file or its
    * directory. Other errors, such as a bad sector, are thrown.
    */
-  private read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
+  private read(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void> {
     return this.retryOnDiskError(
-      () => this.fileSet.read(offsetBytes, views),
+      async () => {
+        await this.doubts.verify(piece)
+        await this.fileSet.read(piece * this.pieceLengthBytes + begin, views)
+      },
       async (error) =>
         error instanceof FileChangedError || !(await this.fileSet.fileGuard.isDownloadDirPresent()),
     )
@@ -382,6 +396,7 @@ export class TorrentStore implements MemoryConsumer {
     const have = Uint8Array.from(this.have)
     const unverifiedFiles = new Set(this.completedFileCheck.unverifiedFiles)
     const skippedFiles = new Set(fileSet.skippedFiles)
+    const state = this.doubts.addTo({ have, partial, fileStats, skippedFiles, unverifiedFiles })
     const written = [...fileSet.recentlyWrittenFiles]
     fileSet.recentlyWrittenFiles.clear()
     try {
@@ -392,14 +407,8 @@ export class TorrentStore implements MemoryConsumer {
     }
     if (fileSet.recentlyWrittenFiles.size > 0) this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
     await fileGuard.ledger.writeAndFsyncChanges()
-    await this.resumeWriter({ have, partial, fileStats, skippedFiles, unverifiedFiles })
+    await this.resumeWriter(state)
   }
-}
-
-function countSetBits(bits: Uint8Array): number {
-  let count = 0
-  for (let byte of bits) for (; byte !== 0; byte &= byte - 1) count++
-  return count
 }
 
 /** Returns an actionable message for a disk error. */

@@ -52,6 +52,9 @@ function throwUnlessReadOnlyError(error: NodeJS.ErrnoException): void {
   if (error.code !== 'EROFS' && error.code !== 'EACCES') throw error
 }
 
+/** Returns the path of the resume data that outlives the removal of an unfinished download. */
+export const leftoverPathOf = (resumeDataPath: string): string => `${resumeDataPath}-leftover`
+
 /** Returns the stored resume data, or null if it is missing or invalid. */
 export async function loadResumeData(contents: Contents, stateFile: string): Promise<ResumeData | null> {
   const bytes = await readFile(stateFile).catch(() => null)
@@ -75,6 +78,10 @@ export async function loadTorrentFilesContext(
       resumeDataPath !== undefined && ledger.hasFinalPaths
         ? await loadResumeData(contents, resumeDataPath)
         : null,
+    leftoverStats:
+      resumeDataPath !== undefined && !ledger.hasFinalPaths
+        ? (await loadResumeData(contents, leftoverPathOf(resumeDataPath)))?.fileStats
+        : undefined,
     async saveResumeData(state) {
       if (resumeDataPath === undefined) return
       await mkdir(dirname(resumeDataPath), { recursive: true })
@@ -124,7 +131,11 @@ export async function openStore(
   const { layout, ledger, verifier, resumeData } = data
   if (await needsV2HashesToCheckFiles(data, root, options))
     return await openStoreAwaitingV2Hashes(data, events)
-  const { fileStats, have, newlyVerified, partial } = await checkFilesAndResolvePaths(data, root, options)
+  const { fileStats, have, newlyVerified, partial, doubtedFiles } = await checkFilesAndResolvePaths(
+    data,
+    root,
+    options,
+  )
   const rootId = (await directoryIdOf(root)) ?? ''
   // An unchanged file keeps its saved metadata. Otherwise a new hard link would alter the ctime and link
   // count that later checks compare with.
@@ -133,7 +144,7 @@ export async function openStore(
   )
   const guard = new FileGuard(ledger, disk, rootId, knownStats)
   for (const [file, state] of fileStats.entries())
-    if (state !== null && isWritableRole(ledger.files[file]!.role))
+    if (state !== null && isWritableRole(ledger.files[file]!.role) && !doubtedFiles.has(file))
       ledger.statAfterLastWriteByFile.set(file, state)
   if (options.onFileNameConflict !== undefined) guard.onFileNameConflict = options.onFileNameConflict
   const files = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFiles)
@@ -156,13 +167,15 @@ export async function openStore(
     newlyVerified,
     unverifiedFiles,
     verifier,
+    doubtedFiles,
+    doubtProgress: resumeData?.doubtProgress,
   }
   const resumeWriter = options.resumeDataPath === undefined ? null : data.saveResumeData
   const store = new TorrentStore(files, found, disk, events, resumeWriter)
   const isCurrent =
     resumeData !== null &&
     Buffer.compare(resumeData.have, have) === 0 &&
-    knownStats.every((stamp, file) => stamp === resumeData.fileStats[file])
+    knownStats.every((stamp, file) => stamp === resumeData.fileStats[file] || doubtedFiles.has(file))
   // If this save fails, the next start only has to hash the files again.
   if (!isCurrent) await store.saveResumeData().catch(() => {})
   return store

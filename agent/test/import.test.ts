@@ -10,6 +10,7 @@ import {
   readdirSync,
   readFileSync,
   symlinkSync,
+  utimesSync,
   writeFileSync,
 } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -58,7 +59,12 @@ async function setUp(t: TestContext, dataDirName = 'data') {
     await agent.client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
     await waitForTorrent(agent.client, isSeeding)
   }
-  return { ...agent, base, folder, importTorrent, removeData, connectSeeder }
+  const keepBoth = async (torrent: string): Promise<void> => {
+    await waitForTorrent(agent.client, ({ hasConflict }) => hasConflict === true)
+    await agent.client.request({ command: 'verify', torrents: [torrent], keepBoth: true })
+    await connectSeeder(torrent)
+  }
+  return { ...agent, base, folder, importTorrent, removeData, connectSeeder, keepBoth }
 }
 
 test('an unmodified file is not hashed', async (t) => {
@@ -139,21 +145,37 @@ test("remove --data keeps the user's own file at the path of a skipped file", as
 })
 
 test('verify does not overwrite an edit that kept the size and the modification time', async (t) => {
-  const { client, folder, importTorrent, connectSeeder } = await setUp(t)
+  const { client, folder, importTorrent, keepBoth } = await setUp(t)
   writeFileSync(join(folder, 'a'), HALF_WRITTEN)
-  const { infoHash } = await importTorrent()
+  utimesSync(join(folder, 'a'), 1, 1)
+  const { infoHash } = await importTorrent({ trustedUntil: 2000 })
   await waitForTorrent(client, isSeeding)
   await client.request({ command: 'verify', torrents: [infoHash] })
-  await waitForTorrent(client, ({ state }) => state === 'downloading')
-  await connectSeeder(infoHash)
+  await keepBoth(infoHash)
   assert.ok(readFileSync(join(folder, 'a')).equals(HALF_WRITTEN))
 })
 
+for (const isFinished of [true, false])
+  test(`verify repairs a bad piece of an untouched ${isFinished ? '' : 'un'}finished download in place`, async (t) => {
+    const { client, folder, importTorrent, connectSeeder } = await setUp(t)
+    writeFileSync(
+      join(folder, 'a'),
+      Buffer.from(DATA)
+        .fill('x', 0, 10)
+        .subarray(0, isFinished ? undefined : PIECE_BYTES),
+    )
+    const { infoHash } = await importTorrent(isFinished ? {} : FIRST_PIECE_ONLY)
+    await client.request({ command: 'verify', torrents: [infoHash] })
+    await waitForTorrent(client, ({ state }) => state === 'downloading')
+    await connectSeeder(infoHash)
+    assert.deepEqual([readdirSync(folder), readFileSync(join(folder, 'a'))], [['a'], DATA])
+  })
+
 test('a download never writes to a file with a second hard link', async (t) => {
-  const { base, folder, importTorrent, connectSeeder } = await setUp(t)
+  const { base, folder, importTorrent, keepBoth } = await setUp(t)
   writeFileSync(join(base, 'mine'), HALF_WRITTEN)
   linkSync(join(base, 'mine'), join(folder, 'a'))
-  await connectSeeder((await importTorrent(FIRST_PIECE_ONLY)).infoHash)
+  await keepBoth((await importTorrent(FIRST_PIECE_ONLY)).infoHash)
   assert.deepEqual(readFileSync(join(base, 'mine')), HALF_WRITTEN)
 })
 

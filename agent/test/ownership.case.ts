@@ -66,7 +66,10 @@ export class Fixture {
   readonly downloadDir = join(this.baseDir, 'files')
   seeder!: Seeder
   client!: AgentClient
+  /** The agent's control address and peer address, as `HOST:PORT`. */
+  addresses = { control: '', peer: '' }
   stopAgent = async (): Promise<void> => {}
+  unmount = (): void => {}
 
   /** Creates the directories and the seeder. The agent is not started. */
   static async createWithoutAgent(t: TestContext): Promise<Fixture> {
@@ -76,6 +79,7 @@ export class Fixture {
     t.after(async () => {
       await f.stopAgent()
       f.seeder.close()
+      f.unmount()
       for (const path of [f.shareDir, f.baseDir]) fs.rmSync(path, { recursive: true })
     })
     return f
@@ -91,8 +95,12 @@ export class Fixture {
 
   async restartAgent(config: Partial<AgentConfig> = {}): Promise<void> {
     await this.stopAgent()
-    const { client, stop } = await startTestAgent(this.baseDir, { shareDirs: [this.shareDir], ...config })
+    const { client, stop, control, peer } = await startTestAgent(this.baseDir, {
+      shareDirs: [this.shareDir],
+      ...config,
+    })
     this.client = client
+    this.addresses = { control, peer }
     this.stopAgent = stop
   }
 
@@ -181,16 +189,20 @@ export class Fixture {
     return this.waitUntilChecked(torrent)
   }
 
-  /** Connects the seeder and waits until the torrent has its first `pieces` pieces, by default all. */
-  async fetchFromSeeder(torrent: TestTorrent, pieces = Number.POSITIVE_INFINITY): Promise<void> {
-    const size = torrent.data.length
-    const missingBytes = (Math.ceil(size / PIECE_BYTES) - pieces) * PIECE_BYTES
+  async connectSeeder(torrent: TestTorrent, pieces?: number): Promise<void> {
     this.seeder.offerPieces(torrent, pieces)
     await this.client.request({
       command: 'add-peers',
       torrent: torrent.infoHash,
       peers: [this.seeder.address],
     })
+  }
+
+  /** Connects the seeder and waits until the torrent has its first `pieces` pieces, by default all. */
+  async fetchFromSeeder(torrent: TestTorrent, pieces = Number.POSITIVE_INFINITY): Promise<void> {
+    const size = torrent.data.length
+    const missingBytes = (Math.ceil(size / PIECE_BYTES) - pieces) * PIECE_BYTES
+    await this.connectSeeder(torrent, pieces)
     await this.waitForState(
       torrent,
       missingBytes <= 0 ? 'seeding' : (row) => (1 - row.progress) * size < missingBytes + 1,
@@ -215,6 +227,27 @@ export class Fixture {
   async runAndWaitForCheck(command: 'pause' | 'resume' | 'verify', torrent: TorrentRef): Promise<TorrentRow> {
     await this.client.request({ command, torrents: [torrent.infoHash] })
     return this.waitUntilChecked(torrent)
+  }
+
+  /** Waits until the torrent asks what to do with files that differ, and makes the choice. */
+  async resolveConflict(torrent: TorrentRef, choice: 'overwrite' | 'keepBoth'): Promise<TorrentRow> {
+    const { state } = await this.waitForState(torrent, ({ hasConflict }) => hasConflict === true)
+    assert.equal(state, 'failed')
+    await this.client.request({ command: 'verify', torrents: [torrent.infoHash], [choice]: true })
+    return this.waitUntilChecked(torrent)
+  }
+
+  /** Streams a byte range of a file, such as `0-99`. Returns null if the agent refuses or ends the stream. */
+  async stream({ infoHash }: TorrentRef, file = 0, range = '0-'): Promise<Buffer | null> {
+    try {
+      const { path } = await this.client.request({ command: 'media', torrent: infoHash, file })
+      const response = await fetch(`http://${this.addresses.control}${path}`, {
+        headers: { range: `bytes=${range}` },
+      })
+      return response.ok ? Buffer.from(await response.arrayBuffer()) : null
+    } catch {
+      return null
+    }
   }
 
   async move({ infoHash }: TorrentRef, folder: string): Promise<void> {

@@ -5,6 +5,7 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import {
   assertReportedKeptFiles,
   CONCURRENT_TEST_OPTIONS,
@@ -102,7 +103,8 @@ describe('adding a torrent whose paths are taken', CONCURRENT_TEST_OPTIONS, () =
     const torrent = singleFileTorrent()
     const user = { 'film.mkv': Buffer.concat([torrent.data, USER_BYTES]) }
     const f = await Fixture.startWithFiles(t, user)
-    await f.addAndDownload(torrent)
+    await f.addAndCheck(torrent)
+    await f.resolveConflict(torrent, 'keepBoth')
     f.assertExactFiles({ ...user, 'film (2).mkv': torrent.data })
   })
 
@@ -219,22 +221,26 @@ describe("another client's partial download", CONCURRENT_TEST_OPTIONS, () => {
     f.assertExactFiles({ 'album/one.flac': torrent.files[0]!.data })
   })
 
-  test('an existing file with one wrong piece is left unchanged, and its good pieces are copied', async (t) => {
+  test('an existing file with one wrong piece is left unchanged, and keep-both copies its good pieces', async (t) => {
     const torrent = singleFileTorrent()
     const f = await Fixture.startWithFiles(t, { 'film.mkv': copyWithUserEdit(torrent.data) })
-    await f.addAndDownload(torrent)
+    await f.addAndCheck(torrent)
+    await f.resolveConflict(torrent, 'keepBoth')
+    await f.fetchFromSeeder(torrent)
     f.assertExactFiles({ 'film.mkv': copyWithUserEdit(torrent.data), 'film (2).mkv': torrent.data })
     assert.equal(f.seeder.sentBytes(torrent), PIECE_BYTES)
     const { log } = await f.client.request({ command: 'show', torrent: torrent.infoHash, parts: ['log'] })
     assert.ok(log!.some(({ kind, detail }) => kind === 'conflict' && detail.includes('film')))
   })
 
-  test('an existing partial file with a second hard link is left unchanged, and the download uses another file', async (t) => {
+  test('an existing partial file with a second hard link is left unchanged, and keep-both uses another file', async (t) => {
     const torrent = singleFileTorrent()
     const partial = PARTIAL_FILE_MAKERS['with zeros']!(torrent.data)
     const f = await Fixture.startWithFiles(t, { 'film.mkv': partial })
     fs.linkSync(f.downloadPath('film.mkv'), join(f.forbiddenDir, 'backup'))
-    await f.addAndDownload(torrent)
+    await f.addAndCheck(torrent)
+    await f.resolveConflict(torrent, 'keepBoth')
+    await f.fetchFromSeeder(torrent)
     f.assertExactFiles({ backup: partial }, f.forbiddenDir)
     await f.assertComplete(torrent)
   })
@@ -302,16 +308,23 @@ describe('remove --data', CONCURRENT_TEST_OPTIONS, () => {
       assert.deepEqual([removed.deleted, removed.keptCount], [0, 1])
     })
 
-  for (const origin of ['added', 'published'])
-    test(`remove --data deletes the preexisting files of a torrent that was ${origin} only with --adopted`, async (t) => {
+  test('remove --data deletes preexisting files only with --adopted', async (t) => {
+    const torrent = twoFileTorrent()
+    const f = await Fixture.startWithFiles(t, fileContentsByPath(torrent))
+    const removed = await f.removeWithData(await f.addAndCheck(torrent))
+    f.assertExactFiles(fileContentsByPath(torrent))
+    assertReportedKeptFiles(removed, { 'one.flac': 'adopted', 'two.flac': 'adopted' })
+    assert.equal((await f.removeWithData(await f.addAndCheck(torrent), { adopted: true })).deleted, 2)
+    f.assertExactFiles({})
+  })
+
+  for (const adopted of [false, true])
+    test(`remove --data keeps published files (adopted: ${adopted})`, async (t) => {
       const torrent = twoFileTorrent()
       const f = await Fixture.startWithFiles(t, fileContentsByPath(torrent))
-      const seed = () => (origin === 'added' ? f.addAndCheck(torrent) : f.publishAndSeed('album'))
-      const removed = await f.removeWithData(await seed())
+      const removed = await f.removeWithData(await f.publishAndSeed('album'), { adopted })
       f.assertExactFiles(fileContentsByPath(torrent))
-      assertReportedKeptFiles(removed, { 'one.flac': 'adopted', 'two.flac': 'adopted' })
-      assert.equal((await f.removeWithData(await seed(), { adopted: true })).deleted, 2)
-      f.assertExactFiles({})
+      assertReportedKeptFiles(removed, { 'one.flac': 'published', 'two.flac': 'published' })
     })
 
   test('remove --data keeps a download that was removed without data and added again', async (t) => {
@@ -323,7 +336,7 @@ describe('remove --data', CONCURRENT_TEST_OPTIONS, () => {
     f.assertExactFiles(fileContentsByPath(torrent))
   })
 
-  test("remove --data keeps the user's identical copy that replaced the download", async (t) => {
+  test('remove --data deletes an identical copy that replaced the download', async (t) => {
     const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
     await f.addAndDownload(torrent)
     await f.stopAgent()
@@ -332,7 +345,7 @@ describe('remove --data', CONCURRENT_TEST_OPTIONS, () => {
     await f.restartAgent()
     await f.assertComplete(torrent)
     await f.removeWithData(torrent)
-    f.assertExactFiles(fileContentsByPath(torrent))
+    f.assertExactFiles({})
   })
 
   test('remove --data does not follow a symlink that replaced the download', async (t) => {
@@ -368,6 +381,8 @@ describe('remove --data', CONCURRENT_TEST_OPTIONS, () => {
 
 describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
   for (const [origin, change] of Object.entries(USER_FILE_EDITS)) {
+    const keepsNoPiece = origin === 'deleted and created again'
+
     test(`remove --data keeps a downloaded file that was ${origin}`, async (t) => {
       const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
       await f.addAndDownload(torrent)
@@ -384,6 +399,9 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
       const data = change(f.downloadPath('film.mkv'), torrent.data)
       await f.restartAgent()
       await f.waitUntilChecked(torrent)
+      assert.ok((await f.stream(torrent)) === null)
+      if (keepsNoPiece) await f.waitForState(torrent, 'downloading')
+      else await f.resolveConflict(torrent, 'keepBoth')
       await f.fetchFromSeeder(torrent)
       f.assertExactFiles({ 'film.mkv': data, 'film (2).mkv': torrent.data })
       await f.removeWithData(torrent)
@@ -397,6 +415,8 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
       await f.runAndWaitForCheck('pause', torrent)
       const data = change(f.downloadPath('film.mkv'), fs.readFileSync(f.downloadPath('film.mkv')))
       await f.runAndWaitForCheck('resume', torrent)
+      // The other changes damage the only piece.
+      if (origin === 'appended to') await f.resolveConflict(torrent, 'keepBoth')
       await f.fetchFromSeeder(torrent)
       f.assertExactFiles({ 'film.mkv': data, 'film (2).mkv': torrent.data })
     })
@@ -423,7 +443,12 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
     const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
     await f.addAndDownload(torrent)
     f.writeFiles({ 'film.mkv': copyWithUserEdit(torrent.data) })
-    await f.waitForState(torrent, () => fs.existsSync(f.downloadPath('film (2).mkv')))
+    // The periodic scan notices the edit, and the next read of the edited piece proves it.
+    while ((await f.waitUntilChecked(torrent)).state === 'seeding') {
+      assert.ok((await f.stream(torrent))?.equals(torrent.data) ?? true)
+      await sleep(100)
+    }
+    await f.resolveConflict(torrent, 'keepBoth')
     await f.fetchFromSeeder(torrent)
     f.assertExactFiles({ 'film.mkv': copyWithUserEdit(torrent.data), 'film (2).mkv': torrent.data })
   })
@@ -440,6 +465,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
         ...(overwrite && { overwrite }),
       })
       await f.runAndWaitForCheck('resume', torrent)
+      if (!overwrite) await f.resolveConflict(torrent, 'keepBoth')
       await f.fetchFromSeeder(torrent)
       f.assertExactFiles(
         overwrite
@@ -483,11 +509,9 @@ describe('a published file', CONCURRENT_TEST_OPTIONS, () => {
       f.seeder.offerPieces(torrent)
       const peers = [f.seeder.address]
       await f.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers }).catch(ignoreError)
-      const { state, problem } = await f.waitForState(torrent, (row) =>
-        ['failed', 'seeding'].includes(row.state),
-      )
+      assert.ok((await f.stream(torrent)) === null)
+      const { problem } = await f.waitForState(torrent, 'failed')
       f.assertExactFiles({ 'film.mkv': data })
-      assert.equal(state, 'failed')
       assert.match(problem!, /film\.mkv/)
       await assert.rejects(
         f.client.request({ command: 'verify', torrents: [torrent.infoHash], overwrite: true }),
@@ -496,12 +520,14 @@ describe('a published file', CONCURRENT_TEST_OPTIONS, () => {
       f.assertExactFiles({ 'film.mkv': data })
     })
 
-  test('a published file is not written by another torrent that sees it as a partial download', async (t) => {
+  test('a published file is not repaired by another torrent that sees it as a partial download', async (t) => {
     const torrent = singleFileTorrent()
     const partial = Buffer.from(torrent.data).fill(0, PIECE_BYTES)
     const f = await Fixture.startWithFiles(t, { 'film.mkv': partial })
     await f.publishAndSeed('film.mkv')
-    await f.addAndDownload(torrent)
+    await f.addAndCheck(torrent)
+    await f.resolveConflict(torrent, 'overwrite')
+    await f.fetchFromSeeder(torrent)
     f.assertExactFiles({ 'film.mkv': partial, 'film (2).mkv': torrent.data })
   })
 })

@@ -53,7 +53,7 @@ describe('a data directory of version 0.5.0', CONCURRENT_TEST_OPTIONS, () => {
     await f.fetchFromSeeder(FILM)
     f.assertExactFiles({ ...FILES, 'film.mkv': FILM.data })
     for (const torrent of [ALBUM, FILM]) await f.removeWithData(torrent)
-    assertReportedKeptFiles(await f.removeWithData(NOTES), { 'notes.txt': 'adopted' })
+    assertReportedKeptFiles(await f.removeWithData(NOTES), { 'notes.txt': 'published' })
     f.assertExactFiles(USER_FILES)
   })
 

@@ -163,6 +163,7 @@ export const lazyEn = {
   filesKept: (n: number) => (n === 1 ? '1 file was left in place' : `${n} files were left in place`),
   keptReasons: {
     adopted: 'Not downloaded by Skep',
+    published: 'Published from this file',
     modified: 'Changed by another program',
     shared: 'Used by another torrent',
     outside: 'Behind a link that leads out of the allowed folders',

@@ -167,6 +167,7 @@ export const lazyEs: LazyMessages = {
   filesKept: (n) => (n === 1 ? '1 archivo se quedó en su sitio' : `${n} archivos se quedaron en su sitio`),
   keptReasons: {
     adopted: 'No los descargó Skep',
+    published: 'Publicados',
     modified: 'Modificados por otro programa',
     shared: 'En uso por otro torrent',
     outside: 'Tras un enlace que sale de las carpetas permitidas',

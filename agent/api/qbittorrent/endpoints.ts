@@ -147,16 +147,12 @@ function stateCommands(backend: Backend): Endpoints {
     'torrents/recheck': (form) => backend.run({ command: 'verify', torrents: withMetadata(form) }),
     'torrents/reannounce': (form) => backend.run({ command: 'reannounce', torrents: backend.hashesOf(form) }),
     async 'torrents/delete'(form) {
-      const removed = await backend.run({
+      await backend.run({
         command: 'remove',
         torrents: backend.hashesOf(form),
         data: form.boolean('deleteFiles'),
+        adopted: form.boolean('deleteFiles'),
       })
-      if (removed?.keptCount)
-        backend.log.warn(
-          { count: removed.keptCount, first: removed.kept[0] },
-          'kept files of a deleted torrent',
-        )
     },
     'torrents/topPrio': moveInQueue('top'),
     'torrents/increasePrio': moveInQueue('up'),

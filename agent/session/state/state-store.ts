@@ -2,7 +2,7 @@
 // are saved before a command is acknowledged, so they survive a crash. Piece state is stored separately as
 // resume data (agent/storage/io/resume.ts).
 
-import { readdir } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ContentLayout, FilePriority } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
@@ -221,6 +221,8 @@ export function withSeedingTimes(record: TorrentRecord, times: SeedingTimes): To
 
 /** Number of state files that are read concurrently. */
 const CONCURRENT_READS = 16
+/** How long the files of a removed, unfinished download are remembered: 90 days. */
+const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
 const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
 
 export class TorrentRecordStore {
@@ -239,7 +241,13 @@ export class TorrentRecordStore {
    */
   async loadAll(onError: (path: string, reason: string) => void): Promise<TorrentRecord[]> {
     await makePrivateFolder(this.folder)
-    const names = (await readdir(this.folder)).filter((name) => STATE_FILE_NAME_PATTERN.test(name))
+    const entries = await readdir(this.folder)
+    for (const path of entries
+      .filter((name) => name.endsWith('-leftover'))
+      .map((name) => join(this.folder, name)))
+      if ((await stat(path)).mtimeMs < Date.now() - LEFTOVER_MAX_AGE_MS)
+        await removeFile(path).catch(() => {})
+    const names = entries.filter((name) => STATE_FILE_NAME_PATTERN.test(name))
     const found: TorrentRecord[] = []
     const read = async (): Promise<void> => {
       for (let name = names.pop(); name !== undefined; name = names.pop()) {

@@ -27,12 +27,13 @@ export type FileState = FileStatSnapshot & {
   readonly isSymlink: boolean
 }
 
+/** Limits each field to what the resume data stores: signed 64-bit integers, and one byte for the links. */
 export const fileStateFromStats = (stats: BigIntStats, isSymlink = false): FileState => ({
   sizeBytes: stats.size,
-  mtimeNs: stats.mtimeNs,
+  mtimeNs: BigInt.asIntN(64, stats.mtimeNs),
   ctimeNs: stats.ctimeNs,
-  inode: stats.ino,
-  hardLinkCount: stats.nlink,
+  inode: BigInt.asIntN(64, stats.ino),
+  hardLinkCount: stats.nlink > 255n ? 255n : stats.nlink || 1n,
   device: stats.dev,
   inodeAndBirthTime: `${stats.ino}:${stats.birthtimeNs}`,
   birthTimeNs: stats.birthtimeNs,
@@ -80,9 +81,12 @@ export async function directoryIdOf(path: string): Promise<string | null> {
   return stats?.isDirectory() ? `${stats.dev} ${stats.ino}` : null
 }
 
+export const hasSameSize = (before: FileStatSnapshot | null, now: FileStatSnapshot | null): boolean =>
+  before !== null && before.sizeBytes === now?.sizeBytes
+
 /** True if the size and mtime are equal. Both survive a remount, unlike device and inode numbers. */
 export const hasSameSizeAndMtime = (before: FileStatSnapshot | null, now: FileStatSnapshot | null): boolean =>
-  before !== null && now !== null && before.sizeBytes === now.sizeBytes && before.mtimeNs === now.mtimeNs
+  hasSameSize(before, now) && before!.mtimeNs === now!.mtimeNs
 
 /**
  * True if size, mtime, inode and ctime are unchanged, so that the file need not be hashed again. A ctime

@@ -82,6 +82,13 @@ export class FileLayout {
     return true
   }
 
+  /** True if the bitfield `have` has a piece that overlaps a file. */
+  hasAnyPieceOfFile(file: number, have: Uint8Array): boolean {
+    const { first, last } = this.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
+    for (let piece = first; piece <= last; piece++) if (hasBit(have, piece)) return true
+    return false
+  }
+
   /** Returns the pieces that consist only of padding (BEP 47). */
   paddingOnlyPieces(): number[] {
     const found: number[] = []

@@ -36,6 +36,7 @@ export type GuardedWrite = {
   readonly piece?: number | undefined
   /** If a file has appeared at the path, use a numbered name instead of throwing `FileChangedError`. */
   readonly renameIfPathTaken?: boolean
+  hasVerifiedPiece?(): boolean
   /** True if the file already holds the bytes to write. Called for files that the agent must not change. */
   fileAlreadyHasBytes(file: FileHandle): Promise<boolean>
   writeToFile(file: FileHandle): Promise<void>
@@ -100,8 +101,8 @@ export class FileGuard {
 
   /**
    * Writes to a file, and creates it first if needed. A preexisting file that the agent must not change is
-   * compared with the bytes instead; if it differs, the download continues on a copy. Throws
-   * `FileChangedError`, or the file system's error.
+   * compared with the bytes instead; if it differs, the download stops or continues on a copy.
+   * Throws `FileChangedError`, or the file system's error.
    */
   write(file: number, write: GuardedWrite): Promise<void> {
     return this.enqueueFileOperation(file, async () => {
@@ -252,11 +253,14 @@ export class FileGuard {
         this.pathManager.isInAllowedDirectory(record),
       ])
       if (!this.hasExpectedFileStat(file, now, isFileStatUnchanged)) throw new FileChangedError(path)
-      // Never write through a symbolic link. Nor write to a file that another torrent downloaded if it has a
-      // second hard link: that link is the user's copy of the other torrent's data.
-      const isLinked = now!.isSymlink || (record.inherited === true && now!.hardLinkCount > 1n)
+      // A write to a link would also change the file under its other names.
+      const isLinked = now!.isSymlink || (now!.hardLinkCount > 1n && !record.mayWriteLinks)
       if (!isWritableRole(record.role) || isLinked || !isAllowed) {
         if (await this.withFileOpenForReading(file, write.fileAlreadyHasBytes)) return false
+        if (isAllowed && !now!.isSymlink && write.hasVerifiedPiece?.()) {
+          ledger.updateFileRecord(file, { differs: true })
+          throw new FileChangedError(path)
+        }
         await this.copyFileBeforeWriting(file, now!)
       }
     }

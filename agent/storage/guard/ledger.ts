@@ -63,6 +63,12 @@ const StoredFileRecord = v.object({
    * torrent's.
    */
   inherited: v.optional(v.boolean()),
+  /** True if the file differs from the torrent, and waits for the user to choose a repair or a copy. */
+  differs: v.optional(v.boolean()),
+  /** True if the user chose to repair the file although it has other hard links. */
+  mayWriteLinks: v.optional(v.boolean()),
+  /** For a symbolic link: the path of its target, if the agent downloaded that for another torrent. */
+  ownedTarget: v.optional(v.string()),
   transfer: v.optional(PendingFileTransfer),
 })
 
@@ -76,6 +82,7 @@ const LedgerSnapshot = v.object({
   root: v.string(),
   files: v.array(StoredFileRecord),
   directories: v.array(v.string()),
+  regions: v.optional(v.array(v.number()), []),
 })
 const LedgerChangeEntry = v.union([
   v.object({
@@ -83,9 +90,12 @@ const LedgerChangeEntry = v.union([
     record: v.required(StoredFileRecord, ['root']),
   }),
   v.object({ directory: v.string() }),
+  v.object({ region: v.number() }),
 ])
 
 const FSYNC_DELAY_MS = 1000
+/** Writes are recorded once per region of the torrent, so that a fast download needs few appends. */
+const REGION_BYTES = 16 * 1024 * 1024
 
 export class OwnershipLedger {
   readonly contents: Contents
@@ -107,6 +117,8 @@ export class OwnershipLedger {
   isUncheckedSinceLoad = false
   /** Absolute paths of the directories that the agent created. */
   readonly directories = new Set<string>()
+  /** The regions that the agent has written to since the torrent was last closed cleanly. */
+  readonly writtenRegions = new Set<number>()
   /** Files that this process is writing right now. Kept in memory only. */
   readonly filesBeingWritten = new Set<number>()
   /** The state of writable files after this process last wrote or inspected them. Kept in memory only. */
@@ -161,10 +173,12 @@ export class OwnershipLedger {
     this.root = snapshot.root
     this.files = snapshot.files.map((record) => ({ ...record, root: record.root ?? snapshot.root }))
     for (const directory of snapshot.directories) this.directories.add(directory)
+    for (const region of snapshot.regions) this.writtenRegions.add(region)
     for (const line of rest) {
       const change = parseJsonLine(LedgerChangeEntry, line)
       if (change === null) break
       if ('directory' in change) this.directories.add(change.directory)
+      else if ('region' in change) this.writtenRegions.add(change.region)
       else if (change.file < this.files.length) this.files[change.file] = change.record
     }
     this.hasFinalPaths = true
@@ -193,6 +207,19 @@ export class OwnershipLedger {
     if (this.directories.has(directory)) return
     this.directories.add(directory)
     this.unwrittenChanges.push(JSON.stringify({ directory }))
+  }
+
+  regionOf(piece: number): number {
+    return Math.floor((piece * this.contents.pieceLengthBytes) / REGION_BYTES)
+  }
+
+  /** Records a piece before it is written, so that the check after a crash can skip the other regions. */
+  async recordWrite(piece: number): Promise<void> {
+    const region = this.regionOf(piece)
+    if (this.writtenRegions.has(region)) return
+    this.writtenRegions.add(region)
+    this.unwrittenChanges.push(JSON.stringify({ region }))
+    await this.writePendingChanges()
   }
 
   setDownloadDir(root: string): void {
@@ -265,7 +292,7 @@ export class OwnershipLedger {
     this.hasAppendedSinceSnapshot = false
     await replaceFileAtomically(
       path,
-      `${JSON.stringify({ root, files, directories: [...this.directories] })}\n`,
+      `${JSON.stringify({ root, files, directories: [...this.directories], regions: [...this.writtenRegions] })}\n`,
     )
   }
 }

@@ -237,7 +237,7 @@ export async function isSameDirectoryEntry(
 }
 
 /** True if two torrents have the same file lengths, piece length and piece hashes. */
-function haveIdenticalContent(a: Contents, b: Contents): boolean {
+export function haveIdenticalContent(a: Contents, b: Contents): boolean {
   const equal = (x: Uint8Array | null, y: Uint8Array | null): boolean =>
     x === null || y === null ? x === y : Buffer.compare(x, y) === 0
   // A hybrid torrent is verified by SHA-1 alone, so equal v2 roots do not prove equal data.

@@ -62,8 +62,12 @@ export class TorrentFileSet {
 
   /** Writes to one file. If `views` is empty, it only creates the file. */
   async writeFile(file: number, at: number, views: readonly Uint8Array[], piece?: number): Promise<void> {
+    const { ledger } = this.fileGuard
+    if (piece !== undefined) await ledger.recordWrite(piece)
     await this.fileGuard.write(file, {
       piece,
+      hasVerifiedPiece: () =>
+        file !== ledger.partsFileIndex && this.layout.hasAnyPieceOfFile(file, ledger.verifiedBitfield!),
       // If another file has taken a skipped file's path, pick a numbered name instead of throwing. The
       // recheck that the error would trigger ignores skipped files.
       renameIfPathTaken: this.skippedFiles.has(file),
@@ -189,6 +193,7 @@ export class TorrentFileSet {
       const { bytesRead } = await this.fileGuard.withFileOpenForReading(partsFileIndex, (parts) =>
         parts.read(buffer, 0, buffer.length, this.storageLocationOfRange(range).offsetInStorageFile),
       )
+      await this.fileGuard.ledger.recordWrite(piece)
       await this.writeFile(file, range.offsetInFile, [buffer.subarray(0, bytesRead)])
     }
     this.skippedFiles.delete(file)

@@ -7,7 +7,13 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { TEST_TORRENT_METADATA } from '../sim/restarts.ts'
 import { decodeResumeData, encodeResumeData, type ResumeData } from './resume.ts'
 
-const sampleFileStat = { sizeBytes: 5n, mtimeNs: 2n ** 62n, ctimeNs: 7n, inode: 2n ** 63n, hardLinkCount: 1n }
+const sampleFileStat = {
+  sizeBytes: 5n,
+  mtimeNs: 2n ** 62n,
+  ctimeNs: 7n,
+  inode: -(2n ** 63n),
+  hardLinkCount: 1n,
+}
 const SAMPLE_RESUME_DATA: ResumeData = {
   have: Uint8Array.of(0xff, 0, 0b0010_0000),
   partial: new Map([[9, Uint8Array.of(0b1010_0000)]]),

@@ -4,7 +4,8 @@
 // offset  bytes
 //  0       8     "skepres1"
 //  8       4     CRC-32 of the rest
-// 12             bencoded dictionary: torrent, have, partial, stats, links, skipped, unverified
+// 12             bencoded dictionary: torrent, have, partial, stats, links, skipped, unverified,
+//                and optionally doubt
 
 import { crc32 } from 'node:zlib'
 import { type Bencode, decode, type Encodable, encode } from '../../../lib/wire/bittorrent/bencode.ts'
@@ -26,17 +27,17 @@ export type ResumeData = {
   readonly skippedFiles: ReadonlySet<number>
   /** Completely downloaded files that have not been verified on disk yet. */
   readonly unverifiedFiles: ReadonlySet<number>
+  /** The pieces of doubted files that have passed, and a hash of the files' metadata then (doubt.ts). */
+  readonly doubtProgress?: { readonly fingerprint: Uint8Array; readonly pieces: Uint8Array } | undefined
 }
 
 const MAGIC = Buffer.from('skepres1')
 const HEADER_BYTES = MAGIC.length + 4
 /**
- * Stored size of one file's metadata: size, mtime, ctime and inode as big-endian 64-bit integers. All zeros
- * stand for null.
+ * Stored size of one file's metadata: size, mtime, ctime and inode as signed big-endian 64-bit integers.
+ * All zeros stand for null.
  */
 const STORED_FILE_STAT_BYTES = 32
-/** The hard link count of each file is stored in one byte. */
-const MAX_STORED_HARD_LINK_COUNT = 255
 const BLOCK_BYTES = 16 * 1024
 const BENCODE_LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
@@ -47,11 +48,10 @@ export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Ar
     have: state.have,
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
     stats: encodeFileStats(state.fileStats),
-    links: Uint8Array.from(state.fileStats, (stat) =>
-      Math.min(MAX_STORED_HARD_LINK_COUNT, Number(stat?.hardLinkCount ?? 1)),
-    ),
+    links: Uint8Array.from(state.fileStats, (stat) => Number(stat?.hardLinkCount ?? 1)),
     skipped: [...state.skippedFiles],
     unverified: [...state.unverifiedFiles],
+    doubt: state.doubtProgress && [state.doubtProgress.fingerprint, state.doubtProgress.pieces],
   })
   const bytes = Buffer.alloc(HEADER_BYTES + body.length)
   bytes.set(MAGIC)
@@ -84,7 +84,12 @@ function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencod
   const skippedFiles = decodeIndexSet(state.get('skipped') ?? state.get('aside'), filesCount)
   const unverifiedFiles = decodeIndexSet(state.get('unverified') ?? state.get('unproven'), filesCount)
   if (partial === null || skippedFiles === null || unverifiedFiles === null) return null
+  const doubt = state.get('doubt')
+  const [fingerprint, pieces] = Array.isArray(doubt) ? doubt : []
   return {
+    ...(fingerprint instanceof Uint8Array &&
+      pieces instanceof Uint8Array &&
+      pieces.length === have.length && { doubtProgress: { fingerprint, pieces: Uint8Array.from(pieces) } }),
     have: Uint8Array.from(have),
     partial,
     fileStats: decodeFileStats(stats, state.get('links')),
@@ -134,9 +139,9 @@ function decodeFileStats(bytes: Uint8Array, linkCounts: Bencode | undefined): (F
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   return Array.from({ length: bytes.length / STORED_FILE_STAT_BYTES }, (_, i) => {
     const [sizeBytes, mtimeNs, ctimeNs, inode] = [0, 8, 16, 24].map((at) =>
-      view.getBigUint64(i * STORED_FILE_STAT_BYTES + at),
+      view.getBigInt64(i * STORED_FILE_STAT_BYTES + at),
     ) as [bigint, bigint, bigint, bigint]
     const hardLinkCount = BigInt((linkCounts instanceof Uint8Array && linkCounts[i]) || 1)
-    return ctimeNs === 0n ? null : { sizeBytes, mtimeNs, ctimeNs, inode, hardLinkCount }
+    return (ctimeNs | inode) === 0n ? null : { sizeBytes, mtimeNs, ctimeNs, inode, hardLinkCount }
   })
 }

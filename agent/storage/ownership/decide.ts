@@ -54,7 +54,7 @@ export type FileOwnershipFacts = {
   readonly torrentHasVerifiedPiece: boolean
   /** True if the previous agent process, which may have crashed, had reserved the path for this torrent. */
   readonly wasReservedBeforeRestart: boolean
-  /** The user allows the agent to overwrite existing files. */
+  /** The user allows the agent to overwrite the file, and no other torrent needs its present bytes. */
   readonly mayOverwriteExisting: boolean
 }
 
@@ -69,7 +69,9 @@ export function decideFileOwnership(facts: FileOwnershipFacts): OwnershipDecisio
   const length = BigInt(facts.lengthBytes)
   const complete = currentStat.sizeBytes === length && !evidence.hasFailingPiece
   if (record.role === 'published') return complete ? 'published' : 'changed'
-  if (isStillOwnedByAgent(facts)) return record.role as OwnershipDecision
+  // A recorded download that passes its hashes stays the agent's, wherever its inode came from.
+  const isIntactDownload = complete && isWritableRole(record.role) && !currentStat.isSymlink
+  if (isIntactDownload || isStillOwnedByAgent(facts)) return record.role as OwnershipDecision
   // Recognize an empty file that the agent created just before a crash, without recording it. The ledger then
   // has no record of the file, or still has the ID of an earlier, deleted file at that path.
   const isOutdated =
@@ -80,8 +82,7 @@ export function decideFileOwnership(facts: FileOwnershipFacts): OwnershipDecisio
     currentStat.sizeBytes === 0n &&
     !currentStat.isSymlink
   if (complete) return isUnrecorded ? 'created' : 'adopted'
-  if (facts.mayOverwriteExisting && isWritableAndUnshared)
-    return record.role === 'created' ? 'created' : 'overwrite'
+  if (facts.mayOverwriteExisting) return record.role === 'created' ? 'created' : 'overwrite'
   if (currentStat.sizeBytes > length) return 'conflict'
   if (isUnrecorded && isWritableAndUnshared) return 'created'
   const looksLikeDownload = facts.torrentHasVerifiedPiece || currentStat.sizeBytes === length
@@ -106,8 +107,9 @@ function isStillOwnedByAgent({
   if (record.inherited && evidence.verifiedPieceLoss === 'proven' && !mayOverwriteExisting) return false
   if (isFileStatUnchanged(statInResumeData, currentStat)) return true
   const untouched = hasSameSizeAndMtime(statInResumeData, currentStat)
-  if (!untouched && !matchesStoredFileId(currentStat, record.id)) return false
-  if (!untouched && (!record.dirty || evidence.wasCompleteInResumeData))
+  const isCopy = !matchesStoredFileId(currentStat, record.id)
+  if (!untouched && isCopy && !evidence.hasVerifiedPiece) return false
+  if (!untouched && (isCopy || !record.dirty || evidence.wasCompleteInResumeData))
     return (
       evidence.verifiedPieceLoss === 'no' &&
       !evidence.hasDataNotInResumeData &&

@@ -29,6 +29,8 @@ export type HashCheckResults = {
   readonly actualHashByFailedPiece: ReadonlyMap<number, string>
   /** False for a v2 piece whose expected hash has not arrived yet. */
   readonly knowsExpectedHash: (piece: number) => boolean
+  /** True for a piece that was not hashed, because nothing can have been written to it. */
+  readonly isUnwritten: (piece: number) => boolean
   readonly signal: AbortSignal
 }
 
@@ -78,7 +80,8 @@ export class FailedPieceAnalyzer {
       // A v2 piece whose expected hash has not arrived yet is no evidence that the file differs.
       const known = knowsExpectedHash(piece)
       const ranges = this.fileRangesOf(piece)
-      if (known && ranges.length === 1) evidence.hasFailingInteriorPiece = true
+      if (known && (ranges.length === 1 || fileSet.fileGuard.ledger.files[file]!.differs))
+        evidence.hasFailingInteriorPiece = true
       // If this file's size and mtime are unchanged, a change to an adjacent file explains why a piece that
       // spans both fails.
       const isExplained =
@@ -91,7 +94,7 @@ export class FailedPieceAnalyzer {
         evidence.verifiedPieceLoss =
           (actualHashByFailedPiece.has(piece) && !isExplained) || truncated ? 'proven' : 'maybe'
       }
-      if (!read || evidence.hasDataFromOtherProgram) continue
+      if (!read || evidence.hasDataFromOtherProgram || this.hashCheckResults.isUnwritten(piece)) continue
       signal.throwIfAborted()
       const densityByFile = await this.pieceDataDensityByFile(piece)
       if (densityByFile.get(file) === 'zeros') continue

@@ -3,7 +3,7 @@
 
 import { join } from 'node:path'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
-import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
+import { clearBit, countSetBits, hasBit } from '../../torrent/state/bitfield.ts'
 import { errnoError, type FileState, statRegularFiles } from '../fs/file-state.ts'
 import { FileLayout } from '../fs/layout.ts'
 import { type FileRecord, OwnershipLedger } from '../guard/ledger.ts'
@@ -54,6 +54,7 @@ export async function inspectImportedFiles(
   )
   const otherUsers = await registry.otherTorrentsUsingFiles(ledger, new Map(incomplete))
   const have = Uint8Array.from(saved.have)
+  const isUnfinished = countSetBits(have) < contents.piecesCount
   const torrentHasPieces = have.some(Boolean)
   const fileStats: (FileState | null)[] = ledger.files.map(() => null)
   const missingPaths: string[] = []
@@ -83,9 +84,14 @@ export async function inspectImportedFiles(
       saved,
     )
     if (role !== 'none') ledger.updateFileRecord(file, { role, id: currentStat.inodeAndBirthTime })
+    // An edit can keep the mtime, but not the ctime. Neither dates a finished file of an unfinished torrent.
+    const inherited =
+      !isTrusted ||
+      (facts.isComplete && isUnfinished) ||
+      currentStat.ctimeNs > BigInt(saved.trustedUntil) * 1_000_000n
     // The client may have left half-written pieces, like an agent that crashed.
     if (role === 'created')
-      ledger.updateFileRecord(file, { inherited: true, ...(!facts.isComplete && { dirty: true }) })
+      ledger.updateFileRecord(file, { inherited, ...(!facts.isComplete && { dirty: true }) })
     if (isTrusted) fileStats[file] = currentStat
     else bytesToHash += Number(currentStat.sizeBytes)
   }

@@ -6,6 +6,9 @@ import {
   directoryIdOf,
   earliestFileTimestampNs,
   type FileState,
+  type FileStatSnapshot,
+  hasSameSize,
+  hasSameSizeAndMtime,
   isFileStatUnchanged,
   matchesStoredFileId,
   statRegularFiles,
@@ -14,9 +17,11 @@ import type { FileLayout } from '../fs/layout.ts'
 import { FileGuard } from '../guard/guard.ts'
 import { isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { TorrentPathManager } from '../guard/paths.ts'
+import { haveIdenticalContent } from '../guard/registry.ts'
 import { hashPieces } from '../io/check.ts'
 import type { PieceVerifier } from '../io/digest.ts'
 import type { SharedDiskResources } from '../io/disk.ts'
+import type { DoubtedFileStats } from '../io/doubt.ts'
 import { TorrentFileSet } from '../io/file-set.ts'
 import type { ResumeData } from '../io/resume.ts'
 import { compareResumeDataWithFiles } from '../io/resume-check.ts'
@@ -31,6 +36,8 @@ export type TorrentFilesContext = {
   readonly verifier: PieceVerifier
   /** The resume data, or null if there is none. */
   readonly resumeData: ResumeData | null
+  /** The files that the agent had created when the torrent was removed, if it is now added again. */
+  readonly leftoverStats?: readonly (FileStatSnapshot | null)[] | undefined
   /** Replaces the stored resume data. */
   readonly saveResumeData: (state: ResumeData) => Promise<void>
   readonly signal: AbortSignal
@@ -38,11 +45,21 @@ export type TorrentFilesContext = {
   readonly progress: (done: number, total: number) => void
 }
 
+/** The user's choice for files that differ: overwrite them in place, or continue on numbered copies. */
+export type ConflictChoice = 'repair' | 'keep-both'
+
+export const conflictChoiceOf = (flags: { overwrite?: boolean; keepBoth?: boolean }) =>
+  flags.keepBoth ? 'keep-both' : flags.overwrite ? 'repair' : undefined
+
 export type InspectOptions = {
   /** Hash all files, even those that look unchanged. */
   readonly rehashAllFiles?: boolean
+  /** Leave doubted files unhashed, and their roles as they are (see io/doubt.ts). */
+  readonly verifyLazily?: boolean
   /** The user allows the agent to overwrite existing files. */
   readonly overwrite?: boolean
+  /** Without a choice, a file that is only partly the torrent's stops the torrent. */
+  readonly onConflict?: ConflictChoice | undefined
   /**
    * For a newly published torrent: when the hashing of its files began, as Unix time in milliseconds. If no
    * file has changed since then, nothing is hashed again.
@@ -67,6 +84,9 @@ export type FileInspectionResult = {
   readonly verdicts: readonly FileOwnershipVerdict[]
   /** Files that overlap at least one verified piece. */
   readonly filesWithVerifiedPieces: ReadonlySet<number>
+  /** Files that are known to need a write, unlike those that only share a failing piece. */
+  readonly filesToWrite: ReadonlySet<number>
+  readonly doubtedFiles: DoubtedFileStats
   /** The verified pieces, high bit first. */
   readonly have: Uint8Array
   /** The pieces that this inspection hashed and found correct. */
@@ -93,13 +113,21 @@ export async function inspectTorrentFiles(
   const rootId = (await directoryIdOf(ledger.root)) ?? ''
   const guard = new FileGuard(ledger, disk, rootId, fileStats)
   const folder = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFiles)
+  const doubtedFiles = findDoubtedFiles(data, fileStats, options)
+  // The rest of the inspection sees a doubted file as unchanged.
+  const savedStats = resumeData?.fileStats.map((stat, file) => doubtedFiles.get(file)?.now ?? stat)
+  const assumed = { ...data, resumeData: resumeData && { ...resumeData, fileStats: savedStats! } }
+  const isUnwritten = unwrittenPieceTest(data, fileStats, options)
   try {
     const {
       have,
       newlyVerified,
       partial,
       failed: actualHashByFailedPiece,
-    } = await hashChangedPieces(data, folder, fileStats, options)
+    } = await hashChangedPieces(assumed, folder, fileStats, options, isUnwritten)
+    // A failing piece that spans a doubted file can only be judged with all of that file's hashes.
+    if (doubtedFiles.keys().some((file) => !layout.hasAllPiecesOfFile(file, have)))
+      return await inspectTorrentFiles(data, { ...options, verifyLazily: false })
     const knowsExpectedHash = data.verifier.knowsExpectedHash
     const reader = new FailedPieceAnalyzer({
       fileSet: folder,
@@ -108,9 +136,10 @@ export async function inspectTorrentFiles(
       have,
       actualHashByFailedPiece,
       knowsExpectedHash,
+      isUnwritten,
       signal: data.signal,
     })
-    const facts = await gatherFileOwnershipFacts(data, reader, fileStats, options)
+    const facts = await gatherFileOwnershipFacts(assumed, reader, fileStats, options)
     const filesWithVerifiedPieces = new Set(
       facts.keys().filter((file) => facts.get(file)!.evidence.hasVerifiedPiece),
     )
@@ -126,6 +155,8 @@ export async function inspectTorrentFiles(
       fileStats,
       verdicts,
       filesWithVerifiedPieces,
+      filesToWrite: new Set(facts.keys().filter((file) => facts.get(file)!.evidence.hasFailingInteriorPiece)),
+      doubtedFiles,
       have,
       newlyVerified,
       partial,
@@ -135,14 +166,71 @@ export async function inspectTorrentFiles(
   }
 }
 
+function findDoubtedFiles(
+  { layout, ledger, resumeData, verifier }: TorrentFilesContext,
+  states: readonly (FileState | null)[],
+  { verifyLazily, rehashAllFiles }: InspectOptions,
+): DoubtedFileStats {
+  const doubted: DoubtedFileStats = new Map()
+  if (!verifyLazily || rehashAllFiles || !resumeData || !verifier.knowsAllExpectedHashes()) return doubted
+  for (const [file, { lengthBytes }] of layout.contents.files.entries()) {
+    const [saved, now, { role, differs }] = [resumeData.fileStats[file]!, states[file]!, ledger.files[file]!]
+    if (!hasSameSize(saved, now) || isFileStatUnchanged(saved, now) || role === 'none' || differs) continue
+    if (
+      lengthBytes > 0 &&
+      !resumeData.unverifiedFiles.has(file) &&
+      layout.hasAllPiecesOfFile(file, resumeData.have)
+    )
+      doubted.set(file, { saved, now })
+  }
+  return doubted
+}
+
+/**
+ * Returns a test for the pieces of the agent's own files that are still holes: the resume data does not list
+ * them, and either the mtime is as saved, or the agent crashed and had not recorded a write to their region.
+ */
+function unwrittenPieceTest(
+  { layout, ledger, resumeData }: TorrentFilesContext,
+  states: readonly (FileState | null)[],
+  { rehashAllFiles }: InspectOptions,
+): (piece: number) => boolean {
+  if (rehashAllFiles || resumeData === null) return () => false
+  const isAccountedFor = (file: number): boolean => {
+    const stored = resumeData.skippedFiles.has(file) ? ledger.partsFileIndex : file
+    const [saved, now, { role, dirty, id }] = [
+      resumeData.fileStats[stored]!,
+      states[stored]!,
+      ledger.files[stored]!,
+    ]
+    if (now === null || !isWritableRole(role) || saved?.inode === 0n) return false
+    const hasCrashed = dirty === true && ledger.writtenRegions.size > 0 && matchesStoredFileId(now, id)
+    return hasCrashed || hasSameSizeAndMtime(saved, now)
+  }
+  return (piece) => {
+    if (hasBit(resumeData.have, piece) || resumeData.partial.has(piece)) return false
+    const files = layout.filesOverlappingPiece(piece)
+    return (
+      files.length === 1 && !ledger.writtenRegions.has(ledger.regionOf(piece)) && isAccountedFor(files[0]!)
+    )
+  }
+}
+
 /** Stores each file's new ownership role in the ledger. A file with conflicting data gets the role `none`. */
 export async function recordOwnershipInLedger(
   { ledger, disk, resumeData }: TorrentFilesContext,
-  { fileStats, verdicts }: FileInspectionResult,
+  { fileStats, verdicts, doubtedFiles }: FileInspectionResult,
 ): Promise<void> {
   for (const [file, verdict] of verdicts.entries()) {
+    // An undecided file keeps its record, so that it is the agent's again if the user restores it.
+    if (doubtedFiles.has(file) || ledger.files[file]!.differs) continue
     if (verdict === 'conflict')
-      ledger.updateFileRecord(file, { role: 'none', id: undefined, dirty: undefined })
+      ledger.updateFileRecord(file, {
+        role: 'none',
+        id: undefined,
+        dirty: undefined,
+        mayWriteLinks: undefined,
+      })
     else if (verdict !== 'missing' && verdict !== 'absent' && verdict !== 'changed') {
       const now = fileStats[file]!
       const mayBeTorn = (): boolean =>
@@ -186,32 +274,35 @@ function isUnchangedAdoptedFile(
 function ownsPartsFile({ ledger, resumeData }: TorrentFilesContext, now: FileState): boolean {
   const { role, id } = ledger.files[ledger.partsFileIndex]!
   if (now.isSymlink || role === 'none') return false
-  return matchesStoredFileId(now, id) || now.mtimeNs === resumeData?.fileStats[ledger.partsFileIndex]?.mtimeNs
+  return (
+    matchesStoredFileId(now, id) || now.sizeBytes === resumeData?.fileStats[ledger.partsFileIndex]?.sizeBytes
+  )
 }
 
 /** True if the file was published or held verified pieces, so that its absence means that data was lost. */
 function fileHadVerifiedData({ layout, ledger, resumeData }: TorrentFilesContext, file: number): boolean {
   if (file === ledger.partsFileIndex) return false
   if (ledger.files[file]!.role === 'published') return true
-  const pieces = layout.pieceRangeOfFile(file)
-  if (pieces === null || resumeData === null) return false
-  for (let piece = pieces.first; piece <= pieces.last; piece++)
-    if (hasBit(resumeData.have, piece)) return true
-  return false
+  return resumeData !== null && layout.hasAnyPieceOfFile(file, resumeData.have)
 }
 
 async function hashChangedPieces(
-  { layout, disk, verifier, resumeData, signal, progress }: TorrentFilesContext,
+  { layout, ledger, disk, verifier, resumeData, signal, progress }: TorrentFilesContext,
   fileSet: TorrentFileSet,
   states: readonly (FileState | null)[],
   { rehashAllFiles, hashingStartedAtMs = null, needsOwnershipDecision }: InspectOptions,
+  isUnwritten: (piece: number) => boolean,
 ): Promise<
   Pick<FileInspectionResult, 'have' | 'newlyVerified' | 'partial'> & {
     readonly failed: Map<number, string>
   }
 > {
-  const trusted =
-    rehashAllFiles && resumeData !== null ? { ...resumeData, fileStats: states.map(() => null) } : resumeData
+  const trusted = resumeData && {
+    ...resumeData,
+    fileStats: resumeData.fileStats.map((stat, file) =>
+      rehashAllFiles || ledger.files[file]!.differs ? null : stat,
+    ),
+  }
   const { trustedPieces, partial, piecesToHash } = compareResumeDataWithFiles(layout, trusted, states)
   const newlyVerified = new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
   const failed = new Map<number, string>()
@@ -222,10 +313,11 @@ async function hashChangedPieces(
     for (const piece of piecesToHash) setBit(trustedPieces, piece)
     return { have: trustedPieces, newlyVerified, partial, failed }
   }
-  const pieceIndexes =
-    needsOwnershipDecision === undefined
-      ? piecesToHash
-      : piecesToHash.filter((piece) => layout.filesOverlappingPiece(piece).some(needsOwnershipDecision))
+  const pieceIndexes = piecesToHash.filter(
+    (piece) =>
+      !isUnwritten(piece) &&
+      (!needsOwnershipDecision || layout.filesOverlappingPiece(piece).some(needsOwnershipDecision)),
+  )
   let count = 0
   const onHash = (piece: number, hash: Uint8Array | null): void => {
     if (verifier.matchesExpectedHash(piece, hash)) {
@@ -255,6 +347,7 @@ async function gatherFileOwnershipFacts(
   options: InspectOptions,
 ): Promise<Map<number, FileOwnershipFacts>> {
   const { layout, ledger, disk, resumeData } = data
+  const overwrite = options.overwrite || options.onConflict === 'repair'
   const facts = new Map<number, FileOwnershipFacts>()
   /** Incomplete files that the agent may write to, unless another torrent uses them. */
   const candidates = new Map<number, FileState>()
@@ -266,8 +359,9 @@ async function gatherFileOwnershipFacts(
     const record = ledger.files[file]!
     const known = { record, lengthBytes, statInResumeData: stamp, currentStat, evidence: summary }
     const isSettled =
-      (isWritableRole(record.role) && isFileStatUnchanged(stamp, currentStat)) ||
-      isUnchangedAdoptedFile(known, options)
+      !overwrite &&
+      ((isWritableRole(record.role) && isFileStatUnchanged(stamp, currentStat)) ||
+        isUnchangedAdoptedFile(known, options))
     const read = !isSettled && record.role !== 'published' && options.needsOwnershipDecision?.(file) !== false
     const evidence = read && summary.hasFailingPiece ? await reader.hashEvidenceForFile(file, true) : summary
     facts.set(file, {
@@ -277,19 +371,39 @@ async function gatherFileOwnershipFacts(
       isWritableAndUnshared: false,
       torrentHasVerifiedPiece: false,
       wasReservedBeforeRestart: ledger.isUncheckedSinceLoad,
-      mayOverwriteExisting: options.overwrite === true,
+      mayOverwriteExisting: false,
     })
     const isComplete = !evidence.hasFailingPiece && currentStat.sizeBytes === BigInt(lengthBytes)
-    // Links are never written, because a write would also change the file under its other names.
-    const isPlain =
-      !currentStat.isSymlink && currentStat.hardLinkCount === 1n && (currentStat.mode & 0o222) !== 0
+    const isPlain = !currentStat.isSymlink && (currentStat.mode & 0o222) !== 0
     if (read && !isComplete && isPlain) candidates.set(file, currentStat)
   }
   const users = await disk.registry.otherTorrentsUsingFiles(ledger, candidates)
   const paths = new TorrentPathManager(ledger, disk.registry)
-  for (const file of candidates.keys())
-    if (!users.has(file) && (await paths.mayWrite(ledger.files[file]!)))
-      facts.set(file, { ...facts.get(file)!, isWritableAndUnshared: true })
+  for (const [file, now] of candidates) {
+    if (!(await paths.mayWrite(ledger.files[file]!))) continue
+    const [known, others] = [facts.get(file)!, users.get(file) ?? []]
+    const isUnshared = others.length === 0 && now.hardLinkCount === 1n
+    // A repair may also change the file's other hard links, and torrents that need the same repair.
+    const isRepair =
+      options.onConflict === 'repair' &&
+      known.evidence.hasVerifiedPiece &&
+      others.every(
+        (other) =>
+          other.ledger.files[other.file]!.role !== 'published' &&
+          haveIdenticalContent(layout.contents, other.ledger.contents),
+      )
+    facts.set(file, {
+      ...known,
+      isWritableAndUnshared: isUnshared,
+      mayOverwriteExisting: (overwrite && isUnshared) || isRepair,
+    })
+  }
+  for (const [file, known] of facts) {
+    const left = data.leftoverStats?.[file] ?? null
+    const isFree = !known.evidence.hasFailingPiece || (candidates.has(file) && !users.has(file))
+    if (known.record.role === 'none' && isFree && isFileStatUnchanged(left, known.currentStat))
+      facts.set(file, { ...known, record: { role: 'created' }, statInResumeData: left })
+  }
   return facts
 }
 

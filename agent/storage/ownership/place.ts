@@ -26,6 +26,7 @@ import { firstPathComponent } from '../guard/registry.ts'
 import { type ByteRange, copyFile, recoverInterruptedTransfers } from '../guard/transfer.ts'
 import {
   type FileInspectionResult,
+  type FileOwnershipVerdict,
   type InspectOptions,
   inspectTorrentFiles,
   recordOwnershipInLedger,
@@ -63,14 +64,26 @@ export async function checkFilesAndResolvePaths(
   const rootId = await directoryIdOf(root)
   if (rootId === null) throw missingDirectoryError(root)
   await recoverInterruptedTransfers(ledger)
-  const inspection = ledger.hasFinalPaths
+  const found = ledger.hasFinalPaths
     ? await inspectTorrentFiles(data, options)
     : await chooseNonConflictingPaths(data, root, options)
   // Fail if the download directory was unmounted or replaced during the check, which makes its results
   // invalid.
   if ((await directoryIdOf(root)) !== rootId) throw missingDirectoryError(root)
+  const inspection = {
+    ...found,
+    verdicts: found.verdicts.map((_, file) => verdictWithLinks(data, found, file, options)),
+  }
+  const mustAsk =
+    !options.onConflict &&
+    found.filesWithVerifiedPieces.values().some((file) => inspection.verdicts[file] === 'conflict')
+  // The question covers all conflicts, because a repair would overwrite them all.
+  for (const [file, verdict] of inspection.verdicts.entries())
+    ledger.updateFileRecord(file, {
+      differs: (mustAsk && verdict === 'conflict' && !!found.fileStats[file]) || undefined,
+    })
   await recordOwnershipInLedger(data, inspection)
-  throwIfFilesMissingOrChanged(data, inspection, options)
+  throwIfFilesAreUnusable(data, inspection, options)
   await dropConflictsFromResumeData(data, inspection)
   const fileStats = [...inspection.fileStats]
   const paths = new TorrentPathManager(ledger, data.disk.registry)
@@ -86,6 +99,26 @@ export async function checkFilesAndResolvePaths(
   }
   await ledger.writeSnapshotIfChanged()
   return { ...inspection, fileStats }
+}
+
+/**
+ * Returns `conflict` for a file that must be written and has other hard links, unless the user has chosen to
+ * repair it. That choice is recorded until the file is complete.
+ */
+function verdictWithLinks(
+  { layout, ledger }: TorrentFilesContext,
+  { verdicts, fileStats, filesToWrite, have }: FileInspectionResult,
+  file: number,
+  { onConflict, isFileWanted }: PrepareFilesOptions,
+): FileOwnershipVerdict {
+  const verdict = verdicts[file]!
+  if (!isWritableRole(verdict) || file === ledger.partsFileIndex) return verdict
+  const isLinked = fileStats[file]!.hardLinkCount > 1n && !layout.hasAllPiecesOfFile(file, have)
+  const { mayWriteLinks, differs } = ledger.files[file]!
+  const mayWrite = isLinked && (mayWriteLinks || onConflict === 'repair')
+  ledger.updateFileRecord(file, { mayWriteLinks: mayWrite || undefined })
+  const mustWrite = differs || (filesToWrite.has(file) && isFileWanted?.(file) !== false)
+  return isLinked && !mayWrite && mustWrite ? 'conflict' : verdict
 }
 
 /**
@@ -195,16 +228,20 @@ async function markTakenPathsAsConflicts(
 
 /**
  * True if the torrent's paths are already taken and no verified piece shows that the files there are its
- * data.
+ * data. A file of the right length is no evidence against that while a neighbor in its piece is missing.
  */
 function pathsHoldUnrelatedFiles(
   { layout, verifier }: TorrentFilesContext,
-  { verdicts, filesWithVerifiedPieces }: FileInspectionResult,
+  { verdicts, fileStats, filesWithVerifiedPieces }: FileInspectionResult,
 ): boolean {
   if (filesWithVerifiedPieces.size > 0) return false
   return verdicts.some((verdict, file) => {
     const pieces = verdict === 'adopted' ? layout.pieceRangeOfFile(file) : null
-    return verdict === 'conflict' || (pieces !== null && verifier.knowsExpectedHash(pieces.first))
+    const wasHashed =
+      pieces !== null &&
+      verifier.knowsExpectedHash(pieces.first) &&
+      layout.filesOverlappingPiece(pieces.first).every((other) => fileStats[other])
+    return verdict === 'conflict' || wasHashed
   })
 }
 
@@ -214,8 +251,8 @@ const missingDirectoryError = (root: string): DataUnavailableError =>
     [root],
   )
 
-/** Throws `DataUnavailableError` if files are missing or published files have changed. */
-function throwIfFilesMissingOrChanged(
+/** Throws `DataUnavailableError` if files are missing or undecided, or published files have changed. */
+function throwIfFilesAreUnusable(
   { ledger, resumeData }: TorrentFilesContext,
   { verdicts, fileStats }: FileInspectionResult,
   options: PrepareFilesOptions,
@@ -244,6 +281,12 @@ function throwIfFilesMissingOrChanged(
       missing,
     )
   }
+  const undecided = filesWithVerdict('conflict').filter((file) => ledger.files[file]!.differs)
+  if (undecided.length > 0)
+    throw unavailable(
+      `files differ from the torrent, and may hold your edits or have other hard links: ${describe(undecided)}. Repair them in place or keep both versions, with --overwrite or --keep-both of skep agent verify or skep download`,
+      undecided,
+    )
   // In the error, prefer the published files whose size or timestamps changed. Others may fail their hash
   // check only because they share a piece with those.
   const failing = filesWithVerdict('changed')

@@ -42,19 +42,23 @@ export function otherTorrentsByFile(
  */
 export function passOwnershipToOtherTorrents(
   ledger: OwnershipLedger,
+  path: string,
   state: FileState,
   users: readonly TorrentUsingFile[],
 ): OwnershipLedger[] {
-  const newOwners = users.filter((user) => !user.symlink)
-  for (const { ledger: newOwner, file } of newOwners) {
+  for (const { ledger: newOwner, file, symlink } of users) {
+    for (const directory of ledger.directories) newOwner.recordCreatedDirectory(directory)
+    if (symlink) {
+      newOwner.updateFileRecord(file, { ownedTarget: path })
+      continue
+    }
     // Note the transfer in memory too. Otherwise a running file check of the new owner would record the file
     // as preexisting (`adopted`).
     newOwner.inherited.set(file, state)
     if (newOwner.files[file]?.role === 'adopted')
       newOwner.updateFileRecord(file, { role: 'created', id: state.inodeAndBirthTime, inherited: true })
-    for (const directory of ledger.directories) newOwner.recordCreatedDirectory(directory)
   }
-  return newOwners.map((newOwner) => newOwner.ledger)
+  return users.map((newOwner) => newOwner.ledger)
 }
 
 /** The names that BEP 47 recommends for padding files, and BitComet's. */

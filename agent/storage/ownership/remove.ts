@@ -1,16 +1,15 @@
 // Deletes a torrent's files for `remove --data`, and reports the files that stay.
 
-import { unlink } from 'node:fs/promises'
+import { realpath, unlink } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { directoryIdOf, isFileStatUnchanged, statRegularFile } from '../fs/file-state.ts'
-import type { FileLocation, OwnershipLedger } from '../guard/ledger.ts'
+import { type FileLocation, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
 import { recoverInterruptedTransfers } from '../guard/transfer.ts'
-import { inspectTorrentFiles, type TorrentFilesContext } from './inspect.ts'
+import { type FileInspectionResult, inspectTorrentFiles, type TorrentFilesContext } from './inspect.ts'
 import { type PrepareFilesOptions, preferredFilePaths } from './place.ts'
 import {
   deletePaddingFiles,
-  isConfirmedTorrentData,
   type KeptFile,
   otherTorrentsByFile,
   passOwnershipToOtherTorrents,
@@ -25,8 +24,8 @@ export type FileDeletionResult = {
   readonly error: Error | null
 }
 
-export type DeleteOptions = Pick<PrepareFilesOptions, 'customPaths' | 'contentLayout'> & {
-  /** Also delete files that the agent did not create, if they hold the torrent's data. */
+export type DeleteOptions = Pick<PrepareFilesOptions, 'customPaths' | 'contentLayout' | 'published'> & {
+  /** Also delete files that the agent did not create, if they pass their hashes and are not published. */
   readonly includePreexistingFiles: boolean
 }
 
@@ -39,12 +38,15 @@ export async function deleteFiles(
   options: DeleteOptions,
 ): Promise<FileDeletionResult> {
   const { ledger, disk } = data
+  const { published, includePreexistingFiles: isExplicit } = options
   if (!ledger.hasFinalPaths)
     ledger.setTentativePaths(root, await preferredFilePaths(ledger.contents, root, options), 'none')
   await recoverInterruptedTransfers(ledger)
   const mayDelete = (file: number): boolean => {
-    const { role } = ledger.files[file]!
-    return ledger.hasFinalPaths && (options.includePreexistingFiles || role === 'created' || role === 'none')
+    const { role, ownedTarget } = ledger.files[file]!
+    const mayBeOwn =
+      ledger.hasFinalPaths && (role === 'created' || role === 'none' || ownedTarget !== undefined)
+    return !published && (isExplicit || mayBeOwn)
   }
   const inspection = await inspectTorrentFiles(data, { needsOwnershipDecision: mayDelete })
   const users = await otherTorrentsByFile(data, inspection)
@@ -53,38 +55,43 @@ export async function deleteFiles(
   const newOwners = new Set<OwnershipLedger>()
   const vacated: FileLocation[] = []
   let [deleted, error] = [0, null as Error | null]
+  const remove = (path: string): Promise<unknown> =>
+    unlink(path).then(
+      () => deleted++,
+      (failed: Error) => (error ??= failed),
+    )
   for (const [file, state] of inspection.fileStats.entries()) {
     if (state === null || file === ledger.partsFileIndex) continue
-    const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
+    const [record, path, others] = [ledger.files[file]!, ledger.pathOf(file), users.get(file) ?? []]
     const created = inspection.verdicts[file] === 'created'
-    // Delete a preexisting file only if all of its pieces pass their hash check. Even a failing piece that
-    // spans two files may be due to the user's own bytes.
-    const holdsTorrentData =
-      isConfirmedTorrentData(data, inspection, file) &&
-      (inspection.verdicts[file] !== 'adopted' || data.layout.hasAllPiecesOfFile(file, inspection.have))
-    const isDeletable = created || (options.includePreexistingFiles && mayDelete(file) && holdsTorrentData)
+    const isVerified = mayDelete(file) && holdsOnlyTorrentData(data, inspection, file)
+    const target = state.isSymlink && isVerified ? await realpath(path).catch(() => '') : path
+    const ownsTarget = state.isSymlink && target === record.ownedTarget
+    if (created || ownsTarget)
+      for (const owner of passOwnershipToOtherTorrents(ledger, target, state, others)) newOwners.add(owner)
     // Deleting a symbolic link takes nothing from the torrents that use its target directly.
-    const others = users.get(file)?.filter((user) => !state.isSymlink || user.symlink) ?? []
-    if (others.length > 0) {
-      kept.push({ path, reason: 'shared' })
-      if (created)
-        for (const newOwner of passOwnershipToOtherTorrents(ledger, state, others)) newOwners.add(newOwner)
-    } else if (!isDeletable) kept.push({ path, reason: record.role === 'created' ? 'modified' : 'adopted' })
+    if (others.some((user) => !state.isSymlink || user.symlink)) kept.push({ path, reason: 'shared' })
+    else if (published) kept.push({ path, reason: 'published' })
+    else if (!created && !ownsTarget && !(isExplicit && isVerified))
+      kept.push({ path, reason: record.role === 'created' || isExplicit ? 'modified' : 'adopted' })
     else if (!(await paths.isInAllowedDirectory(record))) kept.push({ path, reason: 'outside' })
     else if (
-      !(created && options.includePreexistingFiles) &&
+      !(created && isExplicit) &&
       (await paths.pathContainsSymlink({ ...record, path: dirname(record.path) }))
     )
       kept.push({ path, reason: 'symlink' })
     else if (!isFileStatUnchanged(state, await statRegularFile(path))) kept.push({ path, reason: 'modified' })
-    else
-      try {
-        await unlink(path)
-        deleted++
-        if (!created) vacated.push(record)
-      } catch (failed) {
-        error ??= failed as Error
-      }
+    else {
+      if (
+        ownsTarget &&
+        others.length === 0 &&
+        (await disk.registry.boundary.accessZoneOf(target)) === 'allowed'
+      )
+        await remove(target)
+      if (created || isExplicit) await remove(path)
+      else kept.push({ path, reason: 'adopted' })
+      if (isExplicit) vacated.push(record)
+    }
   }
   for (const newOwner of newOwners) await newOwner.writeSnapshotIfChanged()
   await deletePartsFile(ledger)
@@ -93,6 +100,20 @@ export async function deleteFiles(
     isAllGone ? vacated.concat(await deletePaddingFiles(ledger, paths, ledger.files)) : vacated,
   )
   return { deleted, kept, error }
+}
+
+/**
+ * True for a file that the agent was writing, or whose pieces all pass their hash check. Even a failing piece
+ * that spans two files may be due to the user's own bytes.
+ */
+function holdsOnlyTorrentData(
+  { layout, ledger }: TorrentFilesContext,
+  { verdicts, have }: FileInspectionResult,
+  file: number,
+): boolean {
+  return verdicts[file] === 'adopted'
+    ? layout.hasAllPiecesOfFile(file, have)
+    : isWritableRole(verdicts[file]!) && isWritableRole(ledger.files[file]!.role)
 }
 
 async function missingDownloadDirs({ files }: OwnershipLedger): Promise<KeptFile[]> {

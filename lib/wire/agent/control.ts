@@ -188,8 +188,8 @@ export const Command = v.variant('command', [
     to: passkeySchema,
   }),
   /**
-   * `data` also deletes the files that the agent created. With `adopted`, it deletes the torrent's other
-   * files too. Result: `Removed`.
+   * `data` also deletes the files that the agent created. With `adopted`, it also deletes the files
+   * that pass their hashes, unless they are published. Result: `Removed`.
    */
   v.strictObject({
     ...commonFields,
@@ -205,12 +205,16 @@ export const Command = v.variant('command', [
     add: v.optional(labelListSchema, []),
     remove: v.optional(labelListSchema, []),
   }),
-  /** Rechecks the data on disk. The state is `checking` meanwhile. */
+  /**
+   * Rechecks the data on disk. The state is `checking` meanwhile. For a torrent with `hasConflict`,
+   * `overwrite` repairs the files in place, and `keepBoth`, which has precedence, continues on copies.
+   */
   v.strictObject({
     ...commonFields,
     command: v.literal('verify'),
     torrents: infoHashListSchema,
     overwrite: overwriteSchema,
+    keepBoth: v.optional(v.boolean(), false),
   }),
   /**
    * Sets rate limits for the agent, for torrents, or for one of their peers. An omitted limit is unchanged.
@@ -427,6 +431,8 @@ export type TorrentRow = {
   readonly state: TorrentState
   /** Why the torrent failed or what it is waiting for, or null if there is no problem. */
   readonly problem: string | null
+  /** True if the torrent has failed because files differ, and `verify` must repair them or keep both. */
+  readonly hasConflict?: boolean
   /** Fraction of the wanted data that is complete. While `checking`, the progress of the check. */
   readonly progress: number
   /** Size of the wanted data, or 0 while in state `metadata`. */
@@ -517,6 +523,8 @@ export type AgentRow = {
   readonly trackers: readonly string[]
   /** The categories, sorted by name. */
   readonly categories: readonly Category[]
+  /** The latest files that removals with data have kept since the agent started, newest first. */
+  readonly keptFiles?: readonly KeptFile[]
 }
 
 export type FileRow = {
@@ -538,7 +546,8 @@ export type KeptFile = {
   readonly path: string
   /**
    * | adopted     | The agent did not create the file.                                       |
-   * | modified    | Another program has changed or replaced the file.                        |
+   * | published   | The torrent was created from the file.                                   |
+   * | modified    | The file has other content than the torrent.                             |
    * | shared      | Another torrent uses the file.                                           |
    * | outside     | A symbolic link leads out of the directories that the agent may change.  |
    * | unreachable | `path` is the torrent's directory, which is missing.                     |
@@ -548,6 +557,7 @@ export type KeptFile = {
    */
   readonly reason:
     | 'adopted'
+    | 'published'
     | 'modified'
     | 'shared'
     | 'outside'
