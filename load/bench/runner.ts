@@ -32,6 +32,7 @@ const PARAMETERS = {
   replicas: 'Number of replicas.',
   seconds: 'Duration of one measurement.',
   torrents: 'Number of torrents.',
+  files: 'Number of files in the torrent.',
 }
 type Parameter = keyof typeof PARAMETERS
 

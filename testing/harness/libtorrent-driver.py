@@ -80,6 +80,9 @@ class Session(lt.session):
     def torrent(self, info_hash):
         return self.find_torrent(lt.sha1_hash(bytes.fromhex(info_hash)))
 
+    def delete(self, info_hash):
+        self.remove_torrent(self.torrent(info_hash), lt.session.delete_files)
+
     def announce_status(self, info_hash):
         """Returns the first tracker's status for the first local address, or None until an attempt has ended."""
         for endpoint in self.torrent(info_hash).trackers()[0]["endpoints"][:1]:

@@ -29,6 +29,8 @@ export type BenchClient = {
   readonly completionLogText?: string
   /** Finishes the setup that the command line cannot express. Called after the process has started. */
   finishSetup?(setup: ClientSetup): Promise<void>
+  /** Removes a torrent and its files. It needs `keepsState`. */
+  deleteTorrent?(setup: ClientSetup, infoHash: string): Promise<void>
 }
 
 type Driver = Omit<BenchClient, 'name'>
@@ -57,14 +59,20 @@ export const skepClient = ({ name, tree }: { readonly name: string } & SkepOptio
     for (const torrent of torrentSources) await remote.addSource(torrent)
     remote.close()
   },
+  async deleteTorrent({ address, port, stateDir }, infoHash) {
+    const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
+    await remote.request({ command: 'remove', torrents: [infoHash], data: true })
+    remote.close()
+  },
 })
 
 async function findLibtorrent(): Promise<Driver> {
   await Libtorrent.install()
   return {
+    deleteTorrent: ({ stateDir }, infoHash) => Libtorrent.call(join(stateDir, 'socket'), 'delete', infoHash),
     buildCommandLine: ({ contentDir, address, port, isSeeder, torrentSources, stateDir, keepsState }) =>
       Libtorrent.command({
-        ...(keepsState && { resumeFolder: stateDir }),
+        ...(keepsState && { resumeFolder: stateDir, controlSocket: join(stateDir, 'socket') }),
         folder: contentDir,
         listen: `${address}:${port}`,
         sources: torrentSources,

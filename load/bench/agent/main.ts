@@ -10,7 +10,7 @@ import { WAN_SCENARIOS } from './wan/scenarios.ts'
 await runBenchmarks('agent', {
   description: 'Measure the agent beside other clients, in private network namespaces. Needs root.',
   scenarios: [DOWNLOAD_SCENARIO, ...LOCAL_SCENARIOS, ...WAN_SCENARIOS, ...DATASET_SCENARIOS],
-  parameters: ['megabytes', 'torrents', 'agents', 'megabits'],
+  parameters: ['megabytes', 'torrents', 'files', 'agents', 'megabits'],
   rivals: RIVALS.map(({ name }) => name),
   namespaces: 'required',
 })

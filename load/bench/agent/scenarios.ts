@@ -9,6 +9,7 @@ import type { Bench, Options, Scenario } from '../runner.ts'
 import { type BenchClient, LIBTORRENT, RIVALS, skepClient } from './clients.ts'
 import { makeContent } from './content.ts'
 import { compareLibraries } from './library.ts'
+import { compareManyFiles } from './many-files.ts'
 import { BENCH_ADDRESS, makeNetwork } from './network.ts'
 import { openTracker } from './tracker.ts'
 import {
@@ -171,4 +172,5 @@ export const LOCAL_SCENARIOS: readonly Scenario[] = [
     prepare: Libtorrent.install,
     rounds: 1,
   },
+  scenario('library/files', 'Download, restart and delete 100,000 files of 1,000 bytes', compareManyFiles),
 ]
