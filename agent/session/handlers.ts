@@ -15,7 +15,6 @@ import { shareableUrl, withPersonalUrls } from '@skep/wire/tracker/announce-url.
 import type { TransferTotals } from '../engine/peer-manager.ts'
 import { newAddressPolicy } from '../network/address-policy.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
-import { makeFolder } from '../storage/fs/state-files.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import { createTorrent } from './create/create.ts'
 import { exportForSharing } from './export.ts'
@@ -232,6 +231,7 @@ export class CommandHandler implements ControlledAgent {
     const downloadDir = await this.session.allowedPaths.resolveDestination(
       this.session.settingsStore.settings.downloadDir,
     )
+    await this.session.allowedPaths.boundary.requireDisk(downloadDir)
     let reported = 0
     const downloaded = await downloadForPublishing(url, downloadDir, name, {
       addressPolicy: newAddressPolicy([url], context.network),
@@ -293,7 +293,7 @@ export class CommandHandler implements ControlledAgent {
     for (const name of ['downloadDir', 'incompleteDir'] as const) {
       const path = changed[name]
       if (typeof path !== 'string') continue
-      await makeFolder(await allowedPaths.resolveDestination(path))
+      await allowedPaths.boundary.createDownloadDir(await allowedPaths.resolveDestination(path))
       changed[name] = allowedPaths.toAbsolute(path)
     }
     await this.session.updateSettings(changed)

@@ -5,6 +5,7 @@ import type { Command, TorrentRow } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData, isGoalReached, isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
+import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
 import type { Session } from './session.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
@@ -110,7 +111,14 @@ export class TorrentScheduler {
     const includesDormant = this.wereSeedsLimited || queue.maxSeeds !== null
     this.wereSeedsLimited = queue.maxSeeds !== null
     const entries = this.listInQueueOrder(includesDormant ? undefined : this.session.indexes.awake)
-    const statuses = assignSlots(entries.map(queueEntryOf), queue)
+    const blocked = entries.filter(({ waitsForSpace }) => waitsForSpace)
+    const mountPoints = blocked.length > 0 ? listMountPoints() : []
+    const diskOf = ({ record }: TorrentHandle): string => mountPointOf(record.folder, mountPoints)
+    const fullDisks = new Set(blocked.map(diskOf))
+    const statuses = assignSlots(
+      entries.map((entry) => queueEntryOf(entry, fullDisks.has(diskOf(entry)))),
+      queue,
+    )
     return entries.filter((entry, i) => entry.setQueueStatus(statuses[i]!))
   }
 
@@ -152,7 +160,7 @@ export class TorrentScheduler {
   }
 }
 
-function queueEntryOf(entry: TorrentHandle): QueueEntry {
+function queueEntryOf(entry: TorrentHandle, isDiskFull: boolean): QueueEntry {
   const row = entry.toStatusRow()
   const isSeed = hasAllWantedData(row)
   const { paused, forced, completedAt, datasetRole, published } = entry.record
@@ -164,7 +172,9 @@ function queueEntryOf(entry: TorrentHandle): QueueEntry {
     (row.state === 'seeding' && isOnlySeedAtLastResponse(entry.trackerStatuses()))
   return {
     isSeed,
-    needsSlot: !paused && !forced && row.state !== 'failed' && !isFinishing && !isProtected,
+    needsSlot:
+      !paused && !forced && row.state !== 'failed' && !isFinishing && !isProtected && !entry.waitsForSpace,
+    mustWait: isDiskFull && !isSeed && row.state === 'queued',
     inactiveMs: entry.activity.inactiveMs,
   }
 }

@@ -196,7 +196,7 @@ export class Session {
     this.torrents.set(infoHash, entry)
     try {
       if (file !== null) await this.context.recordStore.saveTorrentFile(infoHash, file.bytes)
-      if (options.importedFiles) await entry.fileManager!.ledger.writeSnapshotIfChanged()
+      if (options.importedFiles) await entry.fileManager!.ledger.writePendingChanges()
       await this.context.recordStore.save(entry.record)
     } catch (error) {
       this.torrents.delete(infoHash)

@@ -17,6 +17,8 @@ import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun, TorrentRunCallbacks } from '../engine/torrent-loop.ts'
+import { DISK_IS_FULL, describeDiskError, requireFreeSpace } from '../storage/fs/free-space.ts'
+import { mountPointOf } from '../storage/fs/mount-points.ts'
 import { DataUnavailableError } from '../storage/guard/errors.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
@@ -83,6 +85,8 @@ type KnownMetadata = Contents &
 
 /** A complete torrent becomes dormant this long after it last had a peer or a stream. */
 const DORMANT_AFTER_SECONDS = 30
+/** A torrent that could not start on a full disk tries again when this much is free. */
+const MIN_FREE_BYTES_TO_RETRY = 1024 * 1024
 
 /** The session's indexes, which each torrent keeps up to date. */
 export type TorrentIndexes = {
@@ -189,6 +193,11 @@ export class TorrentHandle {
 
   private get errorMessage(): string | null {
     return 'error' in this.phase ? this.phase.error : null
+  }
+
+  /** True if the torrent cannot start or continue because a disk is full. */
+  get waitsForSpace(): boolean {
+    return (this.errorMessage ?? this.runningTorrent?.torrent.diskError ?? '').startsWith(DISK_IS_FULL)
   }
 
   private get unavailableFiles() {
@@ -323,7 +332,7 @@ export class TorrentHandle {
   tick(nowMs: number, isDiscoverable: boolean, intervalMs = 0): void {
     const { runningTorrent: run, isDormant, phase } = this
     const hasChanged = this.activity.update(nowMs, {
-      isRunning: isDormant || run !== null || this.metadataDownload !== null,
+      isRunning: (isDormant || run !== null || this.metadataDownload !== null) && !this.waitsForSpace,
       isSeeding: (isDormant || run?.isComplete === true) && this.context.network.isUp,
       isDiscoverable,
       intervalMs,
@@ -435,6 +444,11 @@ export class TorrentHandle {
       if ((await this.fileManager!.fingerprint()) !== phase.fingerprint) void this.wake()
       return this.contents!.files.length
     }
+    if (this.waitsForSpace && this.shouldRun)
+      await requireFreeSpace(mountPointOf(this.record.folder), MIN_FREE_BYTES_TO_RETRY).then(
+        () => this.restart(),
+        () => {},
+      )
     if (unavailableFiles === null) return 0
     const fingerprint = await fileMetadataFingerprint(unavailableFiles.paths)
     // Restart the torrent only once its missing or changed files are the same in two consecutive scans, so
@@ -748,7 +762,7 @@ export class TorrentHandle {
         const { missingOrChangedPaths: paths, fileStatsAtCheckStart } = error
         const fingerprintAtFailure = await fileMetadataFingerprint(paths, fileStatsAtCheckStart)
         this.markFailed(error, { unavailableFiles: { paths, fingerprintAtFailure } })
-      } else this.markFailed(error as Error)
+      } else this.markFailed(new Error(describeDiskError(error as Error)))
     }
     if (previous.kind === 'metadata') this.context.peerManager.stopMetadataDownload(previous.download)
     if (this.phase.kind === 'checking') this.enter(STOPPED)

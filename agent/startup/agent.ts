@@ -3,7 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import { realpath } from 'node:fs/promises'
-import { dirname, resolve } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
@@ -16,9 +16,10 @@ import { SettingsStore } from '../session/state/settings.ts'
 import type { TorrentRecord } from '../session/state/state-store.ts'
 import { rejectOlderState } from '../session/state/upgrade.ts'
 import { distinctApiEndpoints, startReportingAgentName } from '../session/tracker-api.ts'
-import { isWithin, watchPublishFolder } from '../session/watchers/publish-dir.ts'
+import { watchPublishFolder } from '../session/watchers/publish-dir.ts'
 import { startWatchDirPolling } from '../session/watchers/watch-dir.ts'
 import { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
+import { isWithin } from '../storage/fs/mount-points.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
 import { WriteBoundary } from '../storage/guard/boundary.ts'
 import { openControlApi } from './api.ts'
@@ -77,8 +78,8 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
     const session = await openSession(context)
     const { context: shared, allowedPaths, settingsStore } = session
     if (config.qbittorrentApi)
-      await allowedPaths.resolveGivenDirs(
-        [...session.torrents.values()].flatMap(({ record }) => record.givenFolders),
+      await allowedPaths.boundary.resolveDirs(
+        new Set(session.torrents.values().flatMap(({ record }) => record.givenFolders)),
       )
     const services = distinctApiEndpoints(context.trackerApiUrls ?? [], shared.extraTrackerUrls)
     if (config.name !== null) shutdownCleanups.push(startReportingAgentName(session, services, config.name))
@@ -113,13 +114,18 @@ export async function openSession(
   const { dataDir } = config
   await rejectOlderState(dataDir)
   await makePrivateFolder(dataDir)
-  await makeFolder(resolve(config.downloadDir))
   const unlock = lockDataDir(dataDir)
   if (unlock === null) throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
   shutdownCleanups.push(unlock)
 
   const boundary = directoryBoundaryOf(context)
-  const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
+  await boundary.load(join(dataDir, 'mount-points'))
+  const downloadDir = resolve(config.downloadDir)
+  await boundary.requireDisk(boundary.realDirOf(downloadDir)).then(
+    () => makeFolder(downloadDir),
+    ({ message }: Error) => log.warn(message),
+  )
+  const allowedPaths = new AllowedPaths(boundary)
   const settingsStore = await SettingsStore.load(config, allowedPaths, log)
   const { listenPort, dht, encryption } = settingsStore.settings
   const shared = await openSharedServices(
@@ -221,7 +227,7 @@ async function createAndCheckPublishDir(path: string, config: AgentConfig): Prom
     'dataset-dir': config.datasetDir,
   }
   for (const [flag, other] of Object.entries(reservedDirs))
-    if (other !== null && isWithin(await realpath(other), folder))
+    if (other !== null && isWithin(await realpath(other).catch(() => other), folder))
       throw new UsageError(
         `--${flag} is inside --publish-dir, so its contents would be published; choose another directory`,
       )

@@ -103,7 +103,10 @@ export async function openControlApi(
   }
   const address = formatEndpoint({ host, port })
   // Write the control address to the data directory, where the CLI looks it up.
-  await writeFileAtomic(join(dataDir, 'control-address'), `${address}\n`)
+  // A full disk must not prevent the start, because the user needs the agent to delete files.
+  await writeFileAtomic(join(dataDir, 'control-address'), `${address}\n`).catch(({ message }: Error) =>
+    log.warn(`cannot save the control address: ${message}; commands may need --control ${address}`),
+  )
   return { address, issuePairingOffer: () => control.issuePairingOffer(LOCAL_USER_PRINCIPAL) }
 }
 

@@ -4,6 +4,7 @@
 import { randomBytes, randomUUID } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { ignoreDiskFull } from '../storage/fs/free-space.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { AgentConfig } from './options.ts'
 
@@ -34,6 +35,6 @@ export async function loadOrCreateAgentId(dataDir: string): Promise<string> {
   const path = join(dataDir, 'agent-id')
   const stored = (await readFileIfExists(path))?.toString().trim()
   const id = stored || randomUUID()
-  if (!stored) await writeFileAtomic(path, `${id}\n`)
+  if (!stored) await writeFileAtomic(path, `${id}\n`).catch(ignoreDiskFull)
   return id
 }

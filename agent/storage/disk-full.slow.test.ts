@@ -1,5 +1,5 @@
-// Tests a disk that fills up during a download. The error is reported, no data is lost, and the download
-// resumes once there is space. Requires root to mount a small tmpfs.
+// Tests a disk that fills up during a download. The error is reported, no stored data is lost, and the
+// download resumes once there is space. Requires root to mount a small tmpfs.
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -40,12 +40,12 @@ test('pauses a download when the disk is full and resumes it automatically', asy
   await downloadPieces(opened, integerRange(0, 3))
   const { bavail, bsize } = statfsSync(paths.downloadDir)
   writeFileSync(ballast, Buffer.alloc((bavail - 20) * bsize))
-  const rest = downloadPieces(opened, integerRange(3, PIECE_COUNT))
+  await assert.rejects(downloadPieces(opened, integerRange(3, PIECE_COUNT)))
   const [reason] = await opened.events.waitForEvent('onDiskError')
   assert.equal(reason, 'the disk is full; the download resumes automatically when space is available')
   rmSync(ballast)
   await opened.events.waitForEvent('onDiskRecovered')
-  await rest
+  await downloadPieces(opened, integerRange(verifiedPieces(opened).length, PIECE_COUNT))
   assert.ok(readConcatenatedFiles(paths.downloadDir, TEST_TORRENT_METADATA).equals(TORRENT_DATA))
   await closeTestStore(opened)
   const reopened = await openTestStore(paths)
@@ -66,14 +66,12 @@ test('preallocation waits until the whole file fits, and then keeps the space re
     new SharedDiskResources({ preallocate: createPreallocator() }),
   )
   t.after(() => closeTestStore(opened))
-  const first = downloadPieces(opened, [3])
-  assert.match(
-    String(await Promise.race([opened.events.waitForEvent('onDiskError'), first])),
-    /when space is available|free some space to continue/,
-  )
+  await assert.rejects(downloadPieces(opened, [3]))
+  assert.match(String(await opened.events.waitForEvent('onDiskError')), /free some space to continue/)
   assert.equal(statSync(file).blocks, 0)
   rmSync(ballast)
-  await first
+  await opened.events.waitForEvent('onDiskRecovered')
+  await downloadPieces(opened, [3])
   assert.equal(statSync(file).blocks * 512, lengthBytes)
   writeFileSync(ballast, Buffer.alloc(TMPFS_SIZE_BYTES - lengthBytes))
   await downloadPieces(opened, [...integerRange(0, 3), ...integerRange(4, 10)])
@@ -95,8 +93,9 @@ test('skipping a file that cannot be preallocated unblocks the download', async 
     new SharedDiskResources({ preallocate: createPreallocator() }),
   )
   t.after(() => closeTestStore(opened))
-  const first = downloadPieces(opened, [3])
+  await assert.rejects(downloadPieces(opened, [3]))
   assert.match(String(await opened.events.waitForEvent('onDiskError')), /needs 655360 more bytes/)
   await opened.store.setSkippedFiles(new Set([0]))
-  await first
+  await opened.events.waitForEvent('onDiskRecovered')
+  await downloadPieces(opened, [3])
 })

@@ -1,10 +1,11 @@
 // A torrent's storage, as used by its event loop. Incoming blocks are buffered in memory, then verified and
-// written piece by piece. Only verified pieces are served to peers. If the disk is full or missing,
-// operations wait and retry.
+// written piece by piece. Only verified pieces are served to peers. If the disk is full or missing, the
+// download pauses until a retry succeeds.
 
 import { unpaddedPieceBytes } from '../../lib/wire/bittorrent/contents.ts'
 import { LEAF_BYTES } from '../../lib/wire/bittorrent/merkle.ts'
 import { countSetBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
+import { describeDiskError } from './fs/free-space.ts'
 import { sleepUnlessAborted } from './fs/sleep.ts'
 import { FileChangedError } from './guard/errors.ts'
 import type { PieceVerifier } from './io/digest.ts'
@@ -38,8 +39,8 @@ export type StoreEvents = {
   /** A verified piece is no longer available because its file is corrupt, truncated or unreadable. */
   onPieceLost(piece: number, reason: string): void
   /**
-   * Disk access fails, for example because the disk is full, missing or not writable. Pending operations wait
-   * until `onDiskRecovered`.
+   * Disk access fails, for example because the disk is full, missing or not writable. Pieces that cannot be
+   * written fail without hashes. The torrent must discard its partial pieces, and wait for `onDiskRecovered`.
    */
   onDiskError(reason: string): void
   onDiskRecovered(): void
@@ -189,7 +190,7 @@ export class TorrentStore implements MemoryConsumer {
         }
         if (!this.closeController.signal.aborted) this.events.onPieceHashChecked(piece, ok, hashes)
       },
-      // The store was closed, or reading the piece back failed. In the second case it is downloaded again.
+      // The store was closed, or the disk failed. In the second case the piece is downloaded again.
       () => {
         if (!this.closeController.signal.aborted) this.events.onPieceHashChecked(piece, false, null)
       },
@@ -274,6 +275,7 @@ export class TorrentStore implements MemoryConsumer {
     if (this.scheduledSave !== null) clearTimeout(this.scheduledSave.timer)
     this.fileSet.fileGuard.abortCopies()
     this.disk.unregister(this)
+    await this.fileSet.withWritesPaused(async () => {})
     await this.pieceBuffers.whenIdle()
     await this.completedFileCheck.whenIdle()
     await this.saveAndClearDirtyFlags().catch(() => {})
@@ -315,12 +317,23 @@ export class TorrentStore implements MemoryConsumer {
     this.events.onPieceLost(piece, reason)
   }
 
-  /** Writes the bytes, retrying indefinitely after disk errors. Throws only if the store is closed. */
+  /**
+   * Writes the bytes. It rejects at the first error, because waiting pieces would hold the memory that
+   * downloads to other disks need. One write is retried from a copy, to detect when the disk works again.
+   */
   private write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
-    return this.retryOnDiskError(
-      () => this.fileSet.write(offsetBytes, views),
-      () => true,
-    )
+    let copy: Uint8Array[] | undefined
+    return new Promise((resolve, reject) => {
+      const shouldWait = (error: Error): boolean => {
+        if (this.retryingOperationCount === 0) copy ??= [Buffer.concat(views)]
+        reject(error)
+        return copy !== undefined
+      }
+      this.retryOnDiskError(() => this.fileSet.write(offsetBytes, copy ?? views), shouldWait).then(
+        resolve,
+        reject,
+      )
+    })
   }
 
   /**
@@ -409,11 +422,4 @@ export class TorrentStore implements MemoryConsumer {
     await fileGuard.ledger.writeAndFsyncChanges()
     await this.resumeWriter(state)
   }
-}
-
-/** Returns an actionable message for a disk error. */
-function describeDiskError(error: NodeJS.ErrnoException): string {
-  if (error.code === 'ENOSPC' || error.code === 'EDQUOT')
-    return 'the disk is full; the download resumes automatically when space is available'
-  return error.message
 }

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
-/** The piece length of test torrents. It is one block, so that a piece is never partially downloaded. */
+/** The default piece length. It is one block, so that a piece is never partially downloaded. */
 export const PIECE_BYTES = 16 * 1024
 
 const HANDSHAKE_BYTES = 68
@@ -15,6 +15,7 @@ const [UNCHOKE, HAVE, REQUEST, PIECE] = [1, 4, 6, 7]
 export type TestTorrent = {
   readonly infoHash: string
   readonly name: string
+  readonly pieceBytes?: number
   /** The .torrent file. */
   readonly torrentFileBytes: Buffer
   /** The files in the torrent's order. `path` is relative to the download directory. */
@@ -24,10 +25,10 @@ export type TestTorrent = {
 }
 
 /** Returns the concatenated SHA-1 hashes of the pieces of `data`. */
-export function pieceHashes(data: Buffer): Buffer {
+export function pieceHashes(data: Buffer, pieceBytes = PIECE_BYTES): Buffer {
   const hashes: Buffer[] = []
-  for (let at = 0; at < data.length; at += PIECE_BYTES)
-    hashes.push(hash('sha1', data.subarray(at, at + PIECE_BYTES), 'buffer'))
+  for (let at = 0; at < data.length; at += pieceBytes)
+    hashes.push(hash('sha1', data.subarray(at, at + pieceBytes), 'buffer'))
   return Buffer.concat(hashes)
 }
 
@@ -39,6 +40,7 @@ export function testTorrent(
   name: string,
   content: Buffer | Record<string, Buffer>,
   source = '',
+  pieceBytes = PIECE_BYTES,
 ): TestTorrent {
   const single = Buffer.isBuffer(content)
   const entries: [string, Buffer][] = single ? [[name, content]] : Object.entries(content)
@@ -46,10 +48,11 @@ export function testTorrent(
   const layout = single
     ? { length: data.length }
     : { files: entries.map(([path, bytes]) => ({ length: bytes.length, path: path.split('/') })) }
-  const info = { ...layout, name, 'piece length': PIECE_BYTES, pieces: pieceHashes(data), source }
+  const info = { ...layout, name, 'piece length': pieceBytes, pieces: pieceHashes(data, pieceBytes), source }
   return {
     infoHash: hash('sha1', encode(info)),
     name,
+    pieceBytes,
     torrentFileBytes: Buffer.from(encode({ info })),
     files: entries.map(([path, bytes]) => ({ path: single ? path : `${name}/${path}`, data: bytes })),
     data,
@@ -58,6 +61,7 @@ export function testTorrent(
 
 type SeededTorrent = {
   readonly data: Buffer
+  readonly pieceBytes: number
   readonly sockets: Set<Socket>
   offeredPieceCount: number
   sentBytes: number
@@ -80,15 +84,19 @@ export class Seeder {
   }
 
   /** Makes the first `pieces` pieces available, also to peers that are already connected. */
-  offerPieces({ infoHash, data }: TestTorrent, pieces = Number.POSITIVE_INFINITY): void {
+  offerPieces(
+    { infoHash, data, pieceBytes = PIECE_BYTES }: TestTorrent,
+    pieces = Number.POSITIVE_INFINITY,
+  ): void {
     const swarm = this.torrents.get(infoHash) ?? {
       data,
+      pieceBytes,
       sockets: new Set(),
       offeredPieceCount: 0,
       sentBytes: 0,
     }
     this.torrents.set(infoHash, swarm)
-    for (; swarm.offeredPieceCount < Math.min(pieces, data.length / PIECE_BYTES); swarm.offeredPieceCount++)
+    for (; swarm.offeredPieceCount < Math.min(pieces, data.length / pieceBytes); swarm.offeredPieceCount++)
       for (const socket of swarm.sockets) socket.write(encodePeerMessage(HAVE, [swarm.offeredPieceCount]))
   }
 
@@ -130,7 +138,7 @@ export class Seeder {
         input = input.subarray(4 + body.length)
         if (body[0] !== REQUEST) continue
         const [piece, offset] = [body.readUInt32BE(1), body.readUInt32BE(5)]
-        const block = swarm.data.subarray(piece * PIECE_BYTES + offset).subarray(0, body.readUInt32BE(9))
+        const block = swarm.data.subarray(piece * swarm.pieceBytes + offset).subarray(0, body.readUInt32BE(9))
         swarm.sentBytes += block.length
         socket.write(encodePeerMessage(PIECE, [piece, offset], block))
       }

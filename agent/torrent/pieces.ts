@@ -29,7 +29,8 @@ export function onPieceVerified(
     t.inFlightPieces.endPiece(partial)
     markComplete(t, piece, effects)
   } else {
-    onHashFailure(t, partial, hashes, effects)
+    // Without hashes, the disk has failed, and the senders are not at fault.
+    if (hashes !== null) onHashFailure(t, partial, hashes, effects)
     t.inFlightPieces.endPiece(partial)
     returnPieceToPicker(t, piece)
   }

@@ -32,7 +32,7 @@ import {
   releaseOutstandingRequests,
 } from './picking/requests.ts'
 import { setReaderRange } from './picking/sequential.ts'
-import { markPieceStalled } from './picking/stalled-pieces.ts'
+import { discardPartialPiece, markPieceStalled } from './picking/stalled-pieces.ts'
 import { onPieceLost, onPieceVerified, restorePartialPiece, updateCompletion } from './pieces.ts'
 import { addFloodPenalty, banCorruptSenders, disconnectAndBan, onUnrequestedBlock } from './smart-ban.ts'
 import type { PeerNumber, TorrentEffects, TorrentEvent } from './state/events.ts'
@@ -137,6 +137,10 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       break
     case 'disk-failed':
       t.diskError = event.reason
+      // All torrents share the piece buffers, and those on other disks need them.
+      for (const peer of t.peers.values()) releaseOutstandingRequests(t, peer, effects)
+      for (const partial of [...t.inFlightPieces])
+        if (partial.receivedBlockCount < partial.blockCount) discardPartialPiece(t, partial, effects)
       break
     case 'disk-ready':
       t.diskError = null

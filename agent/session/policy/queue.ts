@@ -7,6 +7,8 @@ export type QueueEntry = {
   readonly isSeed: boolean
   /** False for a torrent that the queue neither counts nor stops, such as a paused or forced one. */
   readonly needsSlot: boolean
+  /** True if the torrent stays queued even if a slot is free, because its disk is full. */
+  readonly mustWait?: boolean
   /** How long the torrent has run without transferring data, in milliseconds. */
   readonly inactiveMs: number
 }
@@ -25,11 +27,11 @@ export const NOT_IN_QUEUE: QueueStatus = { isQueued: false, isStalled: false, po
 export function assignSlots(entries: readonly QueueEntry[], settings: Settings['queue']): QueueStatus[] {
   const downloads = { limit: settings.maxDownloads, count: 0, usedSlots: 0 }
   const seeds = { limit: settings.maxSeeds, count: 0, usedSlots: 0 }
-  return entries.map(({ isSeed, needsSlot, inactiveMs }) => {
+  return entries.map(({ isSeed, needsSlot, mustWait, inactiveMs }) => {
     const group = isSeed ? seeds : downloads
     if (group.limit === null) return NOT_IN_QUEUE
     const isStalled = needsSlot && group.limit > 0 && inactiveMs >= settings.stalledAfterSeconds * 1000
-    const isQueued = needsSlot && !isStalled && group.usedSlots++ >= group.limit
+    const isQueued = needsSlot && !isStalled && (mustWait || group.usedSlots++ >= group.limit)
     return { isQueued, isStalled, position: ++group.count }
   })
 }

@@ -5,6 +5,7 @@ import { mkdir, mkdtemp, realpath, rm, symlink, writeFile } from 'node:fs/promis
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { WriteBoundary } from '../../storage/guard/boundary.ts'
 import { AllowedPaths } from './allowed-paths.ts'
 import { CommandError } from './command-error.ts'
 
@@ -18,7 +19,7 @@ test('accepts only paths that resolve to a location inside the allowed directori
   await symlink(top, join(downloads, 'up'))
   await symlink(shared, join(downloads, 'there'))
   await symlink(join(top, 'not-yet'), join(downloads, 'dangling'))
-  const allowedPaths = new AllowedPaths([downloads, shared])
+  const allowedPaths = new AllowedPaths(new WriteBoundary([downloads, shared]))
 
   assert.equal(await allowedPaths.resolveAllowedPath(downloads), downloads)
   assert.equal(await allowedPaths.resolveAllowedPath('new/folder'), join(downloads, 'new/folder'))

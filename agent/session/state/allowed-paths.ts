@@ -3,10 +3,10 @@
 
 import type { Stats } from 'node:fs'
 import { lstat, readdir, realpath, stat } from 'node:fs/promises'
-import { basename, dirname, join, relative, resolve, sep } from 'node:path'
+import { basename, dirname, join, resolve, sep } from 'node:path'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { Folder } from '@skep/wire/agent/control.ts'
-import { WriteBoundary } from '../../storage/guard/boundary.ts'
+import type { WriteBoundary } from '../../storage/guard/boundary.ts'
 import { CommandError } from './command-error.ts'
 
 /** Maximum number of entries in a directory listing. */
@@ -15,13 +15,10 @@ const MAX_LISTING_ENTRIES = 10_000
 export class AllowedPaths {
   readonly boundary: WriteBoundary
   private readonly allowedDirs: readonly string[]
-  /** Where the directories that the user has named led when they were last resolved. */
-  private readonly realDirs = new Map<string, string>()
 
-  /** `roots` are the allowed directories. Relative ones are resolved against the working directory. */
-  constructor(roots: readonly string[], boundary = new WriteBoundary()) {
+  constructor(boundary: WriteBoundary) {
     this.boundary = boundary
-    this.allowedDirs = [...new Set(roots.map((root) => resolve(root)))]
+    this.allowedDirs = boundary.allowedDirs
   }
 
   /** Returns `path` as an absolute path, without resolving symbolic links. */
@@ -29,16 +26,10 @@ export class AllowedPaths {
     return resolve(this.allowedDirs[0]!, path)
   }
 
-  /** Prepares `asGiven` for the allowed directories, and for those that the user named in an earlier run. */
-  async resolveGivenDirs(dirs: readonly string[]): Promise<void> {
-    for (const dir of new Set([...this.allowedDirs, ...dirs]))
-      this.realDirs.set(dir, await realPathOfExistingPrefix(dir).catch(() => dir))
-  }
-
   /** Spells a resolved path through the first of `dirs` and the allowed directories that contains it. */
   asGiven(path: string, dirs: readonly string[]): string {
     for (const dir of [...dirs, ...this.allowedDirs]) {
-      const real = this.realDirs.get(dir) ?? dir
+      const real = this.boundary.realDirOf(dir)
       if ((path + sep).startsWith(real + sep)) return dir + path.slice(real.length)
     }
     return path
@@ -56,10 +47,7 @@ export class AllowedPaths {
         'forbidden',
         `${path} is in Skep's data directory, which cannot hold torrents; choose another directory`,
       )
-    for (const root of this.allowedDirs) {
-      const below = relative(await realPathOfExistingPrefix(root), resolved)
-      if (below !== '..' && !below.startsWith(`..${sep}`) && resolve(below) !== below) return resolved
-    }
+    if ((await this.boundary.allowedDirsContaining(this.toAbsolute(path))).length > 0) return resolved
     throw new CommandError(
       'forbidden',
       `${path} is outside of ${this.allowedDirs.join(', ')}; allow more directories with ${agentOptionName('share-dir')}`,
@@ -69,7 +57,7 @@ export class AllowedPaths {
   /** Like `resolveAllowedPath`, for a directory that is to hold downloads. */
   async resolveDestination(path: string): Promise<string> {
     const resolved = await this.resolveAllowedPath(path)
-    this.realDirs.set(this.toAbsolute(path), resolved)
+    this.boundary.realDirs.set(this.toAbsolute(path), resolved)
     if (!(await this.boundary.isInPublishDir(resolved))) return resolved
     throw new CommandError(
       'forbidden',

@@ -79,7 +79,6 @@ export class SettingsStore {
     const { format, categories, slowSeeding, options: earlierOptions, ...overrides } = read.output
     if (format === undefined) {
       // Version 0.5.0 stored these directories with their symbolic links resolved.
-      await allowedPaths.resolveGivenDirs([])
       for (const category of categories) category.folder &&= allowedPaths.asGiven(category.folder, [])
       overrides.downloadDir &&= allowedPaths.asGiven(overrides.downloadDir, [])
       overrides.incompleteDir &&= allowedPaths.asGiven(overrides.incompleteDir, [])

@@ -4,9 +4,10 @@
 
 import { hash } from 'node:crypto'
 import { readdir } from 'node:fs/promises'
-import { join, sep } from 'node:path'
+import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import type { Logger } from '@skep/runtime/log.ts'
+import { isWithin } from '../../storage/fs/mount-points.ts'
 import { isHiddenOrSystemFile, listSourceFiles } from '../create/files.ts'
 import type { PublishDirOrigin, TorrentRecord } from '../state/state-store.ts'
 
@@ -164,6 +165,3 @@ const torrentFilePaths = ({
   customPaths,
 }: Pick<TorrentRecord, 'name' | 'folder' | 'customPaths'>): string[] =>
   [name, ...Object.values(customPaths)].map((path) => join(folder, path))
-
-export const isWithin = (path: string, folder: string): boolean =>
-  join(path, sep).startsWith(join(folder, sep))

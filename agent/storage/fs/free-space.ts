@@ -56,3 +56,18 @@ export async function requireFreeSpace(directory: string, neededBytes: number): 
       { code: 'ENOSPC', syscall: 'statfs' },
     )
 }
+
+const isDiskFullError = ({ code }: NodeJS.ErrnoException): boolean => code === 'ENOSPC' || code === 'EDQUOT'
+
+export function ignoreDiskFull(error: Error): void {
+  if (!isDiskFullError(error)) throw error
+}
+
+/** The start of the problem of a torrent that waits for space. */
+export const DISK_IS_FULL = 'the disk is full'
+
+/** Returns an actionable message for a disk error. */
+export const describeDiskError = (error: NodeJS.ErrnoException): string =>
+  isDiskFullError(error)
+    ? `${DISK_IS_FULL}${error.path ? ` at ${error.path}` : ''}; the download resumes automatically when space is available`
+    : error.message

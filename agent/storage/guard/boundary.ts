@@ -1,9 +1,16 @@
-// The directories in which torrents may write. Directories are compared by device and inode, so a symbolic
-// link or a second mount does not hide where a path leads.
+// The directories in which torrents may write, and the disks that hold them. Directories are compared by
+// device and inode, so a symbolic link or a second mount does not hide where a path leads.
 
 import { mkdir, realpath } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { directoryIdOf, errnoError } from '../fs/file-state.ts'
+import { isWithin, listMountPoints } from '../fs/mount-points.ts'
+import { readFileIfExists, writeFileAtomic } from '../fs/state-files.ts'
+import { DataUnavailableError } from './errors.ts'
+
+/** How long to wait for allowed directories that an operation does not name. Their disks may not respond. */
+const RESOLVE_TIMEOUT_MS = 2000
 
 /**
  * Where a path lies: in a directory that torrents may use (`allowed`), in the agent's own data directory
@@ -12,9 +19,15 @@ import { directoryIdOf, errnoError } from '../fs/file-state.ts'
 export type PathAccessZone = 'allowed' | 'reserved' | 'outside'
 
 export class WriteBoundary {
-  private readonly allowedDirs: readonly string[]
+  readonly allowedDirs: readonly string[]
+  /** Where the directories that the user has named led when they were last resolved. */
+  readonly realDirs = new Map<string, string>()
   private readonly agentDataDirs: readonly string[]
   private readonly publishDir: string | null
+  private pendingResolution: Promise<void> | null = null
+  /** The mount points that the agent has seen above or below its directories. */
+  private knownDisks: string[] = []
+  private knownDisksPath: string | null = null
 
   constructor(
     allowed: readonly string[] = [],
@@ -22,8 +35,68 @@ export class WriteBoundary {
     publishDir: string | null = null,
   ) {
     this.publishDir = publishDir
-    this.allowedDirs = allowed
+    this.allowedDirs = [...new Set(allowed.map((dir) => resolve(dir)))]
     this.agentDataDirs = reserved
+  }
+
+  /** Loads the known disks from the file at `path`, which also receives later changes. */
+  async load(path: string): Promise<void> {
+    this.knownDisksPath = path
+    this.knownDisks = (await readFileIfExists(path))?.toString().match(/.+/g) ?? []
+    await this.resolveAllowedDirs()
+  }
+
+  /**
+   * Throws `DataUnavailableError` if `root` is on a known disk that is not mounted, so that files would fill
+   * the parent file system. With `forgetsMissingDisk`, that disk is forgotten instead.
+   */
+  async requireDisk(root: string, forgetsMissingDisk = false): Promise<void> {
+    const mounted = listMountPoints()
+    const dirs = [root, ...this.allowedDirs.map((dir) => this.realDirOf(dir))]
+    const used = mounted.filter((disk) => dirs.some((dir) => isWithin(dir, disk) || isWithin(disk, dir)))
+    const missing = this.knownDisks.filter((disk) => isWithin(root, disk) && !mounted.includes(disk))
+    const before = this.knownDisks.join('\n')
+    this.knownDisks = [...new Set([...this.knownDisks, ...used])].filter(
+      (disk) => !(forgetsMissingDisk && missing.includes(disk)),
+    )
+    const text = this.knownDisks.join('\n')
+    if (text !== before && this.knownDisksPath)
+      await writeFileAtomic(this.knownDisksPath, text).catch(() => {})
+    if (missing.length > 0 && !forgetsMissingDisk)
+      throw new DataUnavailableError(
+        `cannot write to ${root}: the disk at ${missing[0]} is not mounted. Connect it. If it is gone for good, verify a torrent in that directory`,
+        missing,
+      )
+  }
+
+  /**
+   * Returns the allowed directories that contain `path` after resolving symbolic links. It accesses the other
+   * ones only if it finds none, because their disks may not respond.
+   */
+  async allowedDirsContaining(path: string): Promise<string[]> {
+    const resolved = await realPathOf(path)
+    const contains = (dir: string): boolean => isWithin(resolved, this.realDirOf(dir))
+    await this.resolveDirs(this.allowedDirs.filter((dir) => isWithin(path, dir) || contains(dir)))
+    if (!this.allowedDirs.some(contains)) await this.resolveAllowedDirs()
+    return this.allowedDirs.filter(contains)
+  }
+
+  realDirOf(dir: string): string {
+    return this.realDirs.get(dir) ?? dir
+  }
+
+  async resolveDirs(dirs: Iterable<string>): Promise<void> {
+    for (const dir of dirs) this.realDirs.set(dir, await realPathOf(dir))
+  }
+
+  /** Only one resolution runs at a time, so unresponsive disks block at most one of Node's I/O threads. */
+  private resolveAllowedDirs(): Promise<void> {
+    return (this.pendingResolution ??= Promise.race([
+      this.resolveDirs(this.allowedDirs).then(() => {
+        this.pendingResolution = null
+      }),
+      sleep(RESOLVE_TIMEOUT_MS, undefined, { ref: false }),
+    ]))
   }
 
   /**
@@ -36,7 +109,7 @@ export class WriteBoundary {
     if ((await this.isInPublishDir(path)) && !(root !== undefined && (await this.isInPublishDir(root))))
       return 'outside'
     const [allowed, reserved] = await Promise.all([
-      directoryIdsOf(this.allowedDirs),
+      this.allowedDirsContaining(path).then(directoryIdsOf),
       directoryIdsOf(this.agentDataDirs),
     ])
     const ancestors = await ancestorIdsOf(path)
@@ -48,16 +121,17 @@ export class WriteBoundary {
     if (path !== root && !ancestors.includes((await directoryIdOf(root)) ?? '')) return 'outside'
     // The torrent's directory resolves to a place outside the allowed directories. That is accepted, unless
     // its unresolved path is inside an allowed directory, which means that a symbolic link escapes from it.
-    return (await directoryIdsOf(withAncestors(root))).some((id) => allowed.includes(id))
-      ? 'outside'
-      : 'allowed'
+    for (const dir of withAncestors(root))
+      if ((await this.allowedDirsContaining(dir)).length > 0) return 'outside'
+    return 'allowed'
   }
 
   /**
    * Creates a torrent's download directory if it is missing. Throws EACCES if a symbolic link would put it
-   * outside the allowed directories.
+   * outside the allowed directories, and what `requireDisk` throws.
    */
-  async createDownloadDir(root: string): Promise<void> {
+  async createDownloadDir(root: string, forgetsMissingDisk = false): Promise<void> {
+    await this.requireDisk(root, forgetsMissingDisk)
     if ((await directoryIdOf(root)) !== null) return
     if ((await this.accessZoneOf(root, root)) === 'outside')
       throw errnoError(
@@ -86,11 +160,14 @@ const directoryIdsOf = async (paths: readonly string[]): Promise<string[]> =>
   (await Promise.all(paths.map(directoryIdOf))).filter((id) => id !== null)
 
 /** Returns `DEVICE INODE` of each existing directory on the path after resolving links, innermost first. */
-async function ancestorIdsOf(path: string): Promise<string[]> {
-  const resolved = await realpath(path).catch(() => null)
-  if (resolved === null) return dirname(path) === path ? [] : await ancestorIdsOf(dirname(path))
-  return await directoryIdsOf(withAncestors(resolved))
-}
+const ancestorIdsOf = async (path: string): Promise<string[]> =>
+  await directoryIdsOf(withAncestors(await realPathOf(path)))
+
+/** Resolves the symbolic links in the part of `path` that exists. */
+const realPathOf = (path: string): Promise<string> =>
+  realpath(path).catch(async () =>
+    dirname(path) === path ? path : join(await realPathOf(dirname(path)), basename(path)),
+  )
 
 const withAncestors = (path: string): string[] =>
   dirname(path) === path ? [path] : [path, ...withAncestors(dirname(path))]

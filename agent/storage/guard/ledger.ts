@@ -11,6 +11,7 @@ import * as v from 'valibot'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { replaceFileAtomically } from '../fs/atomic-write.ts'
 import type { FileStatSnapshot } from '../fs/file-state.ts'
+import { ignoreDiskFull } from '../fs/free-space.ts'
 
 /**
  * | role      | the file                                                    | written | `remove --data` |
@@ -244,12 +245,15 @@ export class OwnershipLedger {
     })
   }
 
-  /** Atomically replaces the ledger file with a synced snapshot that includes all pending changes. */
+  /**
+   * Atomically replaces the ledger file with a synced snapshot that includes all pending changes. A full disk
+   * is no error, so that torrents can be seeded and deleted. The next write then stores the snapshot.
+   */
   writeSnapshotIfChanged(): Promise<void> {
     return this.enqueueWrite(async (path) => {
       if (this.needsSnapshot || this.hasAppendedSinceSnapshot || this.unwrittenChanges.length > 0)
         await this.writeSnapshot(path)
-    })
+    }).catch(ignoreDiskFull)
   }
 
   /** Deletes the stored ledger. Later changes are not stored. */
@@ -265,7 +269,9 @@ export class OwnershipLedger {
       if (this.path !== null && this.hasFinalPaths) await work(this.path)
       else this.unwrittenChanges = []
     })
-    this.lastQueuedWrite = done.catch(() => {
+    this.lastQueuedWrite = done.catch((error) => {
+      // Name the file, because it may be on another disk than the download.
+      error.path ??= this.path
       this.needsSnapshot = true
     })
     return done

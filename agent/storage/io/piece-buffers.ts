@@ -45,10 +45,7 @@ type PartialPiece = {
   isVerifyingOrDiscarded: boolean
 }
 
-/**
- * The operations that the piece buffers need from a torrent's store. `write` keeps waiting while the disk
- * fails.
- */
+/** The operations that the piece buffers need from a torrent's store. */
 export type PieceBackend = {
   pieceBytes(piece: number): number
   unpaddedPieceBytes(piece: number): number
@@ -354,7 +351,7 @@ export class PieceBuffers {
         if (!partial.isVerifyingOrDiscarded && this.freeWrittenChunks(partial) > 0) return
       }
     } catch {
-      // The store is closing. The unwritten blocks will be downloaded again.
+      // The disk has failed, or the store is closing. The unwritten blocks will be downloaded again.
     } finally {
       this.isSpillingToDisk = false
     }

@@ -60,7 +60,9 @@ export async function checkFilesAndResolvePaths(
   // Record the download directory now, so that other torrents do not remove it while it is empty.
   if (!ledger.hasFinalPaths) ledger.setDownloadDir(root)
   if (!options.published && (!ledger.hasFinalPaths || options.rehashAllFiles))
-    await data.disk.registry.boundary.createDownloadDir(root)
+    await data.disk.registry.boundary.createDownloadDir(root, options.rehashAllFiles)
+  else if (!options.published && !data.resumeData?.have.some(Boolean))
+    await data.disk.registry.boundary.requireDisk(root)
   const rootId = await directoryIdOf(root)
   if (rootId === null) throw missingDirectoryError(root)
   await recoverInterruptedTransfers(ledger)

@@ -33,11 +33,16 @@ export function evictStalledPiece(t: Torrent, peer: Peer, effects: TorrentEffect
     if (victim === null || partial.receivedBlockCount < victim.receivedBlockCount) victim = partial
   }
   if (victim === null) return false
-  const { piece } = victim
-  for (let block = 0; block < victim.blockCount; block++)
-    if (victim.senderByBlock[block] !== 0) t.wastedBytes += victim.blockLengthOf(block)
-  t.inFlightPieces.endPiece(victim)
+  discardPartialPiece(t, victim, effects)
+  return true
+}
+
+/** Frees the buffer of a piece that has no outstanding requests, so that it is downloaded again. */
+export function discardPartialPiece(t: Torrent, partial: PartialPiece, effects: TorrentEffects): void {
+  const { piece } = partial
+  for (let block = 0; block < partial.blockCount; block++)
+    if (partial.senderByBlock[block] !== 0) t.wastedBytes += partial.blockLengthOf(block)
+  t.inFlightPieces.endPiece(partial)
   effects.discardPiece(piece)
   returnPieceToPicker(t, piece)
-  return true
 }
