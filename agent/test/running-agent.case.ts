@@ -9,7 +9,7 @@ import { optionKeys } from '@skep/runtime/options/options.ts'
 import type { ListResult, TorrentRow } from '@skep/wire/agent/control.ts'
 import { AgentClient } from '../commands/connection.ts'
 import { watchAgentState } from '../commands/watch.ts'
-import { openAgent } from '../startup/agent.ts'
+import { openAgent, openSession, runShutdownCleanups } from '../startup/agent.ts'
 import { AGENT_OPTION_TABLE, type AgentConfig } from '../startup/options.ts'
 
 const DEFAULT_AGENT_CONFIG = Object.fromEntries(
@@ -28,10 +28,10 @@ export async function makeTempDir(t: TestContext): Promise<string> {
   return path
 }
 
-export async function startTestAgent(baseDir: string, configOverrides: Partial<AgentConfig> = {}) {
+function testOptions(baseDir: string, configOverrides: Partial<AgentConfig>) {
   const dataDir = configOverrides.dataDir ?? join(baseDir, 'data')
   const downloadDir = join(baseDir, 'files')
-  const opened = await openAgent({
+  return {
     config: {
       ...DEFAULT_AGENT_CONFIG,
       dataDir,
@@ -47,9 +47,22 @@ export async function startTestAgent(baseDir: string, configOverrides: Partial<A
     isOptionAtDefault: () => false,
     version: '1',
     log: openLogger({ level: 'silent', format: 'json', name: '' }),
-  })
+  } satisfies Parameters<typeof openAgent>[0]
+}
+
+/** Starts an agent's session without its APIs. */
+export async function startTestSession(baseDir: string, configOverrides: Partial<AgentConfig> = {}) {
+  const context = { ...testOptions(baseDir, configOverrides), shutdownCleanups: [] }
+  const stop = () => runShutdownCleanups(context)
+  agentStopCallbacks.push(stop)
+  return { session: await openSession(context), stop }
+}
+
+export async function startTestAgent(baseDir: string, configOverrides: Partial<AgentConfig> = {}) {
+  const options = testOptions(baseDir, configOverrides)
+  const opened = await openAgent(options)
   agentStopCallbacks.push(opened.stop)
-  const token = (await readFile(join(dataDir, 'control-token'), 'utf8')).trim()
+  const token = (await readFile(join(options.config.dataDir, 'control-token'), 'utf8')).trim()
   const client = await AgentClient.open(opened.control, token)
   return { ...opened, client, peer: `127.0.0.1:${opened.listenPort}` }
 }
