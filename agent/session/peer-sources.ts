@@ -5,16 +5,16 @@
 import type { DhtRow } from '@skep/wire/agent/control.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
-import type { DhtSubscription } from '../discovery/dht/dht.ts'
+import type { ScheduledTorrent } from '../discovery/dht/schedule.ts'
 import type { AnnounceStats } from '../discovery/trackers/tiers.ts'
-import type { TorrentAnnounceOptions, TrackerStatus } from '../discovery/trackers/trackers.ts'
+import type { TorrentAnnouncer, TrackerStatus } from '../discovery/trackers/trackers.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { SessionContext } from './context.ts'
 import type { TorrentRecord } from './state/state-store.ts'
-import { bytesLeftToAnnounce } from './status.ts'
+import { bytesLeftToAnnounce, transferTotalsOf } from './status.ts'
 
 /** Target number of connected peers. An announce requests as many peers as are missing to reach it. */
 const TARGET_PEER_COUNT = 50
@@ -25,28 +25,6 @@ const MAX_DHT_NODES_FROM_TORRENT = 20
  * seeder.
  */
 const BYTES_LEFT_IF_SIZE_UNKNOWN = 16 * 1024
-
-/** Returns what a torrent lacks, for a tracker announce. Without `run`, its size counts as unknown. */
-export function announceStatsOf(
-  run: TorrentRun | null,
-  magnet: MetadataDownload | null,
-): Omit<AnnounceStats, 'uploaded' | 'downloaded'> {
-  // A seeder asks for peers too, because it must dial the leechers that came first or cannot reach it.
-  const peersWanted = Math.max(
-    0,
-    TARGET_PEER_COUNT - (run?.torrent.peers.size ?? magnet?.connections.size ?? 0),
-  )
-  const left = run === null ? BYTES_LEFT_IF_SIZE_UNKNOWN : bytesLeftToAnnounce(run)
-  return { left, isPartialSeed: run?.torrent.hasAllWantedPieces === true && left > 0, peersWanted }
-}
-
-/** True if the torrent lacks its metadata, or lacks pieces that no peer is sending. */
-export const needsPeers = (run: TorrentRun | null): boolean =>
-  run === null ||
-  !(
-    run.torrent.hasAllWantedPieces ||
-    run.torrent.peers.values().some((peer) => peer.amInterested && !peer.peerChoking && !peer.isSnubbed)
-  )
 
 /**
  * Returns the connected peers to save for the next start. Private torrents save none, because their peers
@@ -60,44 +38,31 @@ export const recentPeersOf = ({ torrent }: TorrentRun): Candidate[] =>
         .slice(0, TARGET_PEER_COUNT)
         .map(({ address, port }) => ({ address, port }))
 
-type PeerDiscoveryOptions = Pick<
-  TorrentAnnounceOptions,
-  'infoHashes' | 'completed' | 'onCompletedAcknowledged' | 'stats'
-> & {
+/** The torrent that peers are discovered for. */
+type DiscoveryOwner = {
   readonly record: TorrentRecord
-  readonly isPrivate: boolean
-  readonly needsPeers: () => boolean
-  readonly onPeers: (source: PeerDiscoverySource, peers: readonly Candidate[], areSeeds?: boolean) => void
-  /** Called when a tracker's status changes. */
-  readonly onTrackerStatusChange: () => void
+  readonly contents: { readonly private: boolean } | null
+  readonly infoHashes: readonly Uint8Array[]
+  readonly runningTorrent: TorrentRun | null
+  readonly metadataDownload: MetadataDownload | null
+  /** True while the torrent is dormant, and until it has woken. */
+  readonly wasLastDormant: boolean
+  readonly needsCompletedAnnounce: boolean
+  addCandidatePeers(source: PeerDiscoverySource, peers: readonly Candidate[]): void
+  updateRecordOrLogError(changed: Partial<TorrentRecord>): Promise<void>
+  onTrackerStatusChange(): void
 }
 
-export type PeerDiscovery = {
-  readonly infoHashes: readonly Uint8Array[]
-  readonly isPrivate: boolean
-  trackerStatuses(withWholeUrls?: boolean): readonly TrackerStatus[]
-  dhtStatus?(): DhtRow | undefined
-  /** Announces to the trackers and the DHT. Returns false if the torrent is stopped or uses neither. */
-  announceNow(): boolean
-  /** Announces that the download has just completed. */
-  completed(): void
-  /** Replaces the tracker list. Trackers that were already listed get no extra announce. */
-  updateTrackers(record: TorrentRecord): void
-  /** Stops discovery. The `stopped` announces are sent in the background; agent shutdown waits for them. */
-  stop(): void
-}
+/** What a running torrent's discovery has in common with the scrapes of a stopped torrent. */
+export type PeerDiscovery = Pick<ActiveDiscovery, 'trackerStatuses' | 'stop'> & Partial<ActiveDiscovery>
 
 /** Periodically scrapes one tracker for a paused torrent, without looking for peers. */
 export function startPeriodicScrape(
   { trackerClient, extraTrackerUrls }: SessionContext,
-  {
-    infoHashes,
-    record,
-    isPrivate,
-    onTrackerStatusChange,
-  }: Pick<PeerDiscoveryOptions, 'infoHashes' | 'record' | 'isPrivate' | 'onTrackerStatusChange'>,
+  owner: DiscoveryOwner,
 ): PeerDiscovery {
-  const others = isSourceAllowed('other-trackers', isPrivate) ? extraTrackerUrls : []
+  const { record, infoHashes, contents } = owner
+  const others = isSourceAllowed('other-trackers', contents?.private ?? false) ? extraTrackerUrls : []
   let views: readonly TrackerStatus[] = []
   trackerClient.addToAllowlist(record.trackers)
   const ownUrls = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackerUrls]).flat()
@@ -106,18 +71,10 @@ export function startPeriodicScrape(
     [...ownUrls, ...record.trackers, ...others],
     (view) => {
       views = [view]
-      onTrackerStatusChange()
+      owner.onTrackerStatusChange()
     },
   )
-  return {
-    infoHashes: [],
-    isPrivate,
-    trackerStatuses: (withWholeUrls) => (withWholeUrls ? [] : views),
-    announceNow: () => false,
-    completed: () => {},
-    updateTrackers: () => {},
-    stop,
-  }
+  return { trackerStatuses: (withWholeUrls) => (withWholeUrls ? [] : views), stop }
 }
 
 /**
@@ -134,92 +91,138 @@ export function addDhtNodes(
     })
 }
 
-/** Returns the trackers of `--tracker` that a torrent uses. A dataset is private, but has no others. */
-const extraTrackersOf = (
-  context: SessionContext,
-  { isPrivate, record }: PeerDiscoveryOptions,
-): readonly string[] =>
-  isSourceAllowed('other-trackers', isPrivate) || record.datasetRole === 'version'
-    ? context.extraTrackerUrls
-    : []
-
-export function startPeerDiscovery(context: SessionContext, options: PeerDiscoveryOptions): PeerDiscovery {
-  const { trackerClient, dht, lsd, lanTrackerDiscovery, peerManager, extraTrackerUrls } = context
-  const { infoHashes, isPrivate, onPeers, onTrackerStatusChange } = options
-  let { record } = options
-  let dhtSubscriptions: readonly DhtSubscription[] = []
-  const others = isSourceAllowed('other-trackers', isPrivate)
+/** Announces a torrent to all permitted sources. As a class, it needs few closures per dormant torrent. */
+export class ActiveDiscovery {
+  readonly infoHashes: readonly Uint8Array[]
+  readonly private: boolean
+  private readonly context: SessionContext
+  private readonly owner: DiscoveryOwner
+  /** The record at the `started` announce. Trackers get the bytes that were transferred since. */
+  private readonly recordAtStart: TorrentRecord
+  readonly announcer: TorrentAnnouncer
+  private readonly dhtTorrents: readonly ScheduledTorrent[] = []
   /** Announce tiers of the clusters discovered on the local network. */
-  let localTiers: readonly (readonly string[])[] = []
-  const lists = () => {
-    trackerClient.addToAllowlist(record.trackers)
-    const extraTiers = [...record.trackers, ...extraTrackersOf(context, options)].map((url) => [url])
-    const tiers = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackerUrls])
+  private localTiers: readonly (readonly string[])[] = []
+  private readonly leaveClusters: (() => void) | undefined
+  private readonly leaveLsd: (() => void) | undefined
+
+  constructor(context: SessionContext, owner: DiscoveryOwner, infoHashes: readonly Uint8Array[]) {
+    const { trackerClient, dht, lsd, lanTrackerDiscovery, peerManager } = context
+    this.context = context
+    this.owner = owner
+    this.infoHashes = infoHashes
+    this.private = owner.contents?.private ?? false
+    this.recordAtStart = owner.record
+    this.announcer = trackerClient.addTorrent(this)
+    this.updateTrackers()
+    if (dht !== null && isSourceAllowed('dht', this.private))
+      this.dhtTorrents = infoHashes.map((infoHash) =>
+        dht.subscribe({
+          infoHash,
+          listener: peerManager,
+          trackersFail: this.announcer.needsOtherPeerSources(),
+          needsPeers: () => !owner.wasLastDormant && needsPeers(owner.runningTorrent),
+          isDormant: () => owner.wasLastDormant,
+          onPeers: (peers) => owner.addCandidatePeers('dht', peers),
+        }),
+      )
+    if (isSourceAllowed('other-trackers', this.private) && owner.record.tiers.length === 0)
+      this.leaveClusters = lanTrackerDiscovery?.subscribe((tiers) => {
+        this.localTiers = tiers
+        this.updateTrackers()
+      })
+    if (isSourceAllowed('lsd', this.private))
+      this.leaveLsd = lsd?.subscribe(infoHashes, (peers) => owner.addCandidatePeers('lsd', peers))
+  }
+
+  /**
+   * Replaces the tracker list. Listed trackers get no extra announce, except `addedByUser`: the address
+   * policy may have blocked those while they came only from the torrent.
+   */
+  updateTrackers(addedByUser: readonly string[] = []): void {
+    const { trackerClient, extraTrackerUrls } = this.context
+    const { trackers, tiers, datasetRole } = this.owner.record
+    trackerClient.addToAllowlist(trackers)
+    const all = [...trackers, ...extraTrackerUrls]
+    // A dataset is private, but has no other trackers than those of `--tracker`.
+    const usesAll = isSourceAllowed('other-trackers', this.private) || datasetRole === 'version'
+    const extraTiers = (usesAll ? all : trackers).map((url) => [url])
     // Skep trackers discovered on the LAN are used only for a torrent without trackers of its own. They are
     // listed after the user's trackers.
-    return { tiers, extraTiers: record.tiers.length === 0 ? [...extraTiers, ...localTiers] : extraTiers }
-  }
-  const announced = trackerClient.addTorrent({
-    ...options,
-    peerId: peerManager.peerId,
-    ...lists(),
-    private: isPrivate,
-    onPeers: (peers, areSeeds) => onPeers('tracker', peers, areSeeds),
-    onTrackerStatusChange() {
-      onTrackerStatusChange()
-      for (const subscription of dhtSubscriptions)
-        subscription.trackersFail(announced.needsOtherPeerSources())
-    },
-  })
-  if (dht !== null && isSourceAllowed('dht', isPrivate))
-    dhtSubscriptions = infoHashes.map((infoHash) =>
-      dht.subscribe({
-        infoHash,
-        get port() {
-          return peerManager.listenPort
-        },
-        trackersFail: announced.needsOtherPeerSources(),
-        needsPeers: options.needsPeers,
-        onPeers: (peers) => onPeers('dht', peers),
-      }),
+    this.announcer.setTiers(
+      withPersonalUrls(tiers, all),
+      tiers.length === 0 ? [...extraTiers, ...this.localTiers] : extraTiers,
+      addedByUser,
     )
-  const setLists = (retryUrls: readonly string[] = []): void => {
-    const { tiers, extraTiers } = lists()
-    announced.setTiers(tiers, extraTiers, retryUrls)
   }
-  const leaveClusters =
-    others && record.tiers.length === 0
-      ? lanTrackerDiscovery?.subscribe((tiers) => {
-          localTiers = tiers
-          setLists()
-        })
-      : undefined
-  const leaveLocal = isSourceAllowed('lsd', isPrivate)
-    ? lsd?.subscribe(infoHashes, (peers) => onPeers('lsd', peers))
-    : undefined
-  return {
-    infoHashes,
-    isPrivate,
-    trackerStatuses: (withWholeUrls) => announced.listTrackerStatuses(withWholeUrls),
-    dhtStatus: () => dhtSubscriptions[0]?.status(context.now()),
-    announceNow() {
-      announced.announceNow()
-      const lookups = dhtSubscriptions.filter((subscription) => subscription.lookUpNow())
-      return lookups.length + announced.listTrackerStatuses().length > 0
-    },
-    completed: () => announced.completed(),
-    updateTrackers(now) {
-      // Announce again to the trackers that the user has just added. The address policy may have blocked
-      // these URLs earlier, when they came only from the torrent and not from the user.
-      const retryUrls = now.trackers.filter((url) => !record.trackers.includes(url))
-      record = now
-      setLists(retryUrls)
-    },
-    stop() {
-      for (const subscription of dhtSubscriptions) subscription.stop()
-      leaveLocal?.()
-      leaveClusters?.()
-      void announced.stop()
-    },
+
+  trackerStatuses(withWholeUrls?: boolean): readonly TrackerStatus[] {
+    return this.announcer.listTrackerStatuses(withWholeUrls)
+  }
+
+  dhtStatus(): DhtRow | undefined {
+    return this.dhtTorrents[0] && this.context.dht!.statusOf(this.dhtTorrents[0], this.context.now())
+  }
+
+  /** Announces to the trackers and the DHT. Returns false if the torrent uses neither. */
+  announceNow(): boolean {
+    this.announcer.announceNow()
+    const lookups = this.dhtTorrents.filter((torrent) => this.context.dht!.lookUpNow(torrent))
+    return lookups.length + this.trackerStatuses().length > 0
+  }
+
+  /** Stops discovery. The `stopped` announces are sent in the background; agent shutdown waits for them. */
+  stop(): void {
+    for (const torrent of this.dhtTorrents) this.context.dht!.unsubscribe(torrent)
+    this.leaveLsd?.()
+    this.leaveClusters?.()
+    void this.announcer.stop()
+  }
+
+  // The following members are the announcer's `TorrentAnnounceOptions`.
+
+  get peerId(): Uint8Array {
+    return this.context.peerManager.peerId
+  }
+
+  get completed(): boolean {
+    return this.owner.needsCompletedAnnounce
+  }
+
+  stats(): AnnounceStats {
+    const { record, runningTorrent: run, metadataDownload, wasLastDormant } = this.owner
+    const totals = transferTotalsOf(record, run)
+    const left = run === null ? (wasLastDormant ? 0 : BYTES_LEFT_IF_SIZE_UNKNOWN) : bytesLeftToAnnounce(run)
+    const peerCount = run?.torrent.peers.size ?? metadataDownload?.connections.size ?? 0
+    return {
+      uploaded: totals.uploadedBytes - this.recordAtStart.uploadedBytes,
+      downloaded: totals.downloadedBytes - this.recordAtStart.downloadedBytes,
+      left,
+      isPartialSeed: run?.torrent.hasAllWantedPieces === true && left > 0,
+      // A seeder asks for peers too, because it must dial the leechers that came first or cannot reach it.
+      peersWanted: Math.max(0, TARGET_PEER_COUNT - peerCount),
+    }
+  }
+
+  onPeers(peers: readonly Candidate[], areSeeds?: boolean): void {
+    if (!(areSeeds && this.owner.wasLastDormant)) this.owner.addCandidatePeers('tracker', peers)
+  }
+
+  onCompletedAcknowledged(): Promise<void> {
+    return this.owner.updateRecordOrLogError({ completedEvent: 'done' })
+  }
+
+  onTrackerStatusChange(): void {
+    this.owner.onTrackerStatusChange()
+    for (const torrent of this.dhtTorrents)
+      this.context.dht!.setTrackersFail(torrent, this.announcer.needsOtherPeerSources())
   }
 }
+
+/** True if the torrent lacks its metadata, or lacks pieces that no peer is sending. */
+const needsPeers = (run: TorrentRun | null): boolean =>
+  run === null ||
+  !(
+    run.torrent.hasAllWantedPieces ||
+    run.torrent.peers.values().some((peer) => peer.amInterested && !peer.peerChoking && !peer.isSnubbed)
+  )

@@ -5,6 +5,7 @@ import type { Command, TorrentRow } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData, isGoalReached, isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
+import { takeTurns } from '../discovery/turns.ts'
 import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
 import type { Session } from './session.ts'
@@ -20,24 +21,22 @@ export class TorrentScheduler {
   private lastQueueOrder = 0
   /** True if the queue had a limit when it was last planned. */
   private wasQueueLimited = false
-  private wereSeedsLimited = false
-  /** The torrents that have not had their turn in this round. */
-  private round: Iterator<TorrentHandle> = [].values()
+  /** The seeds that hold a slot or wait for one, in queue order. */
+  readonly seedsNeedingSlots = new Set<TorrentHandle>()
+  /** False if the queue was last planned without some seeds, so that their positions may be wrong. */
+  private isPlanComplete = false
+  private readonly nextTurn: () => TorrentHandle[]
 
   constructor(session: Session) {
     this.session = session
+    this.nextTurn = takeTurns(session.torrents, DORMANT_TORRENTS_PER_TICK)
   }
 
   tick(): void {
-    const { context, torrents, indexes } = this.session
+    const { context, torrents } = this.session
     const nowMs = context.now()
     const dhtNodes = context.dht?.countGoodNodes() ?? null
-    const entries = new Set(indexes.awake)
-    for (let i = 0; i < DORMANT_TORRENTS_PER_TICK; i++) {
-      const { value } = this.round.next()
-      if (value === undefined) this.round = torrents.values()
-      else entries.add(value)
-    }
+    const entries = this.withActiveTorrents(this.nextTurn())
     const roundMs = Math.floor((2 * torrents.size) / DORMANT_TORRENTS_PER_TICK) * 1000
     for (const entry of entries) {
       const isDiscoverable = this.isDiscoverable(entry.toStatusRow(), dhtNodes)
@@ -46,7 +45,14 @@ export class TorrentScheduler {
       context.hooks.reportProblem(entry, row.problem, nowMs)
       if (entry.record.datasetRole === null) this.applySeedingRules(entry, row, isDiscoverable, nowMs)
     }
-    this.applyQueue()
+    this.applyQueue(entries)
+  }
+
+  /** Adds the awake torrents, and the seeds that hold a slot or could get one next. */
+  private withActiveTorrents(entries: Iterable<TorrentHandle>): Set<TorrentHandle> {
+    const { indexes, settingsStore } = this.session
+    const firstSeeds = this.seedsNeedingSlots.values().take(2 * (settingsStore.settings.queue.maxSeeds ?? 0))
+    return new Set([...entries, ...indexes.awake, ...firstSeeds])
   }
 
   /**
@@ -96,21 +102,28 @@ export class TorrentScheduler {
     done.catch(({ message }: Error) => context.log.warn({ torrent }, message))
   }
 
-  /** Starts and stops torrents, so that the first ones in the queue have the slots. */
-  applyQueue(): void {
-    for (const entry of this.planQueue()) void entry.startOrStopAsConfigured()
+  /**
+   * Starts and stops torrents, so that the first ones in the queue have the slots. With `changed`, it plans
+   * only for those and the active torrents.
+   */
+  applyQueue(changed?: Iterable<TorrentHandle>): void {
+    for (const entry of this.planQueue(changed)) void entry.startOrStopAsConfigured()
   }
 
-  /** Gives each torrent its queue status. Returns the torrents that must start or stop as a result. */
-  planQueue(): TorrentHandle[] {
+  /** Makes the positions of all seeds exact, for a caller that reports them. */
+  completePlan(): void {
+    if (!this.isPlanComplete && this.session.settingsStore.settings.queue.maxSeeds !== null) this.applyQueue()
+  }
+
+  /** Gives torrents their queue status. Returns those that must start or stop as a result. */
+  planQueue(changed?: Iterable<TorrentHandle>): TorrentHandle[] {
     const { queue } = this.session.settingsStore.settings
     const isLimited = queue.maxDownloads !== null || queue.maxSeeds !== null
     if (!isLimited && !this.wasQueueLimited) return []
     this.wasQueueLimited = isLimited
-    // Dormant torrents are seeds, so only a limit on seeds concerns them.
-    const includesDormant = this.wereSeedsLimited || queue.maxSeeds !== null
-    this.wereSeedsLimited = queue.maxSeeds !== null
-    const entries = this.listInQueueOrder(includesDormant ? undefined : this.session.indexes.awake)
+    this.isPlanComplete = changed === undefined
+    if (this.isPlanComplete) this.seedsNeedingSlots.clear()
+    const entries = this.listInQueueOrder(changed && this.withActiveTorrents(changed))
     const blocked = entries.filter(({ waitsForSpace }) => waitsForSpace)
     const mountPoints = blocked.length > 0 ? listMountPoints() : []
     const diskOf = ({ record }: TorrentHandle): string => mountPointOf(record.folder, mountPoints)
@@ -119,6 +132,9 @@ export class TorrentScheduler {
       entries.map((entry) => queueEntryOf(entry, fullDisks.has(diskOf(entry)))),
       queue,
     )
+    for (const [i, entry] of entries.entries())
+      if (statuses[i]!.needsSeedSlot) this.seedsNeedingSlots.add(entry)
+      else this.seedsNeedingSlots.delete(entry)
     return entries.filter((entry, i) => entry.setQueueStatus(statuses[i]!))
   }
 
@@ -175,7 +191,11 @@ function queueEntryOf(entry: TorrentHandle, isDiskFull: boolean): QueueEntry {
     needsSlot:
       !paused && !forced && row.state !== 'failed' && !isFinishing && !isProtected && !entry.waitsForSpace,
     mustWait: isDiskFull && !isSeed && row.state === 'queued',
-    inactiveMs: entry.activity.inactiveMs,
+    // A seed's idle time survives a restart, so that a library does not wait for slots again.
+    inactiveMs: Math.max(
+      entry.activity.inactiveMs,
+      isSeed ? 1000 * entry.activity.idleSeconds(Date.now()) : 0,
+    ),
   }
 }
 

@@ -6,6 +6,7 @@ import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import { takeTurns } from '../discovery/turns.ts'
 import { exists } from '../storage/fs/file-state.ts'
 import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/ownership/import.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
@@ -33,8 +34,8 @@ const TICK_INTERVAL_MS = 1000
 const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
 const SAVE_SEEDING_TIMES_INTERVAL_MS = 3_600_000
 /**
- * Every `FILE_SCAN_INTERVAL_MS`, up to `FILES_PER_SCAN` files of running torrents are checked for changes by
- * other programs.
+ * Every `FILE_SCAN_INTERVAL_MS`, up to `FILES_PER_SCAN` files of awake torrents are checked for changes by
+ * other programs, and about as many of dormant ones.
  */
 const FILE_SCAN_INTERVAL_MS = 2000
 const FILES_PER_SCAN = 100
@@ -76,8 +77,9 @@ export class Session {
    * one deleted the files that both torrents share.
    */
   private lastQueuedRemoval: Promise<unknown> = Promise.resolve()
-  /** The torrents that the current round of `scanForChangedFiles` has not finished, last one first. */
+  /** The awake torrents that the current round of `scanForChangedFiles` has not finished, last one first. */
   private torrentsToScan: TorrentHandle[] = []
+  private readonly nextTurnToScan = takeTurns(this.torrents, 1)
   private fileScanTimer: NodeJS.Timeout | undefined
   private isStopped = false
 
@@ -133,13 +135,15 @@ export class Session {
   }
 
   private async scanForChangedFiles(): Promise<void> {
-    if (this.torrentsToScan.length === 0) this.torrentsToScan = [...this.torrents.values()].reverse()
+    if (this.torrentsToScan.length === 0) this.torrentsToScan = [...this.indexes.awake].reverse()
     for (let filesLeft = FILES_PER_SCAN; filesLeft > 0 && this.torrentsToScan.length > 0; ) {
-      const entry = this.torrentsToScan.at(-1)!
-      const isDormant = !this.indexes.awake.has(entry)
-      const checked = await entry.scanFilesForChanges(filesLeft)
-      if (checked < filesLeft || isDormant) this.torrentsToScan.pop()
-      filesLeft -= Math.max(checked, isDormant ? MIN_FILES_PER_DORMANT_TORRENT : 0)
+      filesLeft -= await this.torrentsToScan.at(-1)!.scanFilesForChanges(filesLeft)
+      if (filesLeft > 0) this.torrentsToScan.pop()
+    }
+    for (let filesLeft = FILES_PER_SCAN; filesLeft > 0; ) {
+      const [entry] = this.nextTurnToScan()
+      if (entry === undefined) break
+      filesLeft -= Math.max(await entry.checkDormantFiles(), MIN_FILES_PER_DORMANT_TORRENT)
     }
     if (!this.isStopped) this.fileScanTimer!.refresh()
   }
@@ -204,7 +208,7 @@ export class Session {
       await entry.fileManager?.releaseOwnership().catch(() => {})
       throw error
     }
-    this.scheduler.applyQueue()
+    this.scheduler.applyQueue([entry])
     void entry.startOrStopAsConfigured()
     return { infoHash, name, known: false }
   }
@@ -288,13 +292,13 @@ export class Session {
 
   async pause(entries: readonly TorrentHandle[]): Promise<void> {
     await Promise.all(entries.map((entry) => entry.pause()))
-    this.scheduler.applyQueue()
+    this.scheduler.applyQueue(entries)
   }
 
   /** Resumes torrents. Resolves once the change is saved, without waiting for them to start. */
   async resume(entries: readonly TorrentHandle[], forced = false): Promise<void> {
     const saved = entries.map((entry) => entry.markResumed(forced))
-    this.scheduler.applyQueue()
+    this.scheduler.applyQueue(entries)
     for (const entry of entries) void entry.startOrStopAsConfigured()
     await Promise.all(saved)
   }
@@ -312,6 +316,7 @@ export class Session {
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record
       this.torrents.delete(infoHash)
+      this.scheduler.seedsNeedingSlots.delete(entry)
       const removal = Promise.all([entry.stopPermanently(), this.lastQueuedRemoval]).then(() =>
         entry.remove(data, adopted),
       )
@@ -348,6 +353,7 @@ export class Session {
     if (changed.dht !== undefined) dht?.setMode(changed.dht)
     peerManager.dht = dht?.isEnabled ? dht : null
     peerManager.connectionManager.encryption = this.settingsStore.settings.encryption
+    if (changed.queue !== undefined) this.scheduler.applyQueue()
     this.tick()
     await saved
   }
@@ -381,6 +387,7 @@ export class Session {
   }
 
   *torrentRows(): Iterable<TorrentRow> {
+    this.scheduler.completePlan()
     for (const entry of this.torrents.values()) yield entry.toStatusRow()
   }
 

@@ -115,8 +115,6 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
   const firstTrackerUrl = record.tiers[0]?.[0] ?? record.trackers[0]
   const working = trackerStatuses.filter((tracker) => tracker.state === 'working')
   return {
-    ...fields,
-    ...transferTotalsOf(record, runningTorrent),
     name: displayName(record.name),
     infoHash: record.infoHash,
     state,
@@ -148,6 +146,9 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     seedingSeconds: activity.seedingSeconds,
     seedingSince: activity.seedingSince,
     lastActiveAt: activity.lastActiveAt,
+    // With a spread at the start, V8 gives each row a hidden class of its own, which triples its size.
+    ...fields,
+    ...transferTotalsOf(record, runningTorrent),
   }
 }
 

@@ -25,12 +25,10 @@ import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import type { SessionContext } from './context.ts'
 import {
+  ActiveDiscovery,
   addDhtNodes,
-  announceStatsOf,
-  needsPeers,
   type PeerDiscovery,
   recentPeersOf,
-  startPeerDiscovery,
   startPeriodicScrape,
 } from './peer-sources.ts'
 import { type Checking, type Failed, type Phase, STOPPED } from './phase.ts'
@@ -90,7 +88,7 @@ const MIN_FREE_BYTES_TO_RETRY = 1024 * 1024
 
 /** The session's indexes, which each torrent keeps up to date. */
 export type TorrentIndexes = {
-  /** The torrents that are not dormant. */
+  /** The torrents that need attention every second: all except dormant, paused and queued seeds. */
   readonly awake: Set<TorrentHandle>
   /** Hybrid torrents by each of their info-hashes, truncated to 40 hex digits. */
   readonly hybrids: Map<string, TorrentHandle>
@@ -123,8 +121,6 @@ export class TorrentHandle {
   /** Upload limit of a reached seeding goal with the action `slow`, in bytes per second, or null. */
   private slowSeedingLimit: number | null = null
   private cachedStatusRow: TorrentRow | null = null
-  /** Number of verified pieces when the cached status row was built. */
-  private pieceCountOfCachedRow = -1
   /** Bitfield of the verified pieces while the torrent is stopped, or null if it is not known. */
   private bitfieldWhenStopped: Uint8Array | null = null
   private isStoppedPermanently = false
@@ -164,7 +160,10 @@ export class TorrentHandle {
 
   private updateIndexes(): void {
     const { awake, hybrids } = this.indexes
-    if (this.phase.kind === 'dormant' || this.isStoppedPermanently) awake.delete(this)
+    const { isQueued, needsSeedSlot } = this.queueStatus
+    const isStoppedSeed =
+      this.phase === STOPPED && (isQueued ? needsSeedSlot : this.record.completedAt !== null)
+    if (this.phase.kind === 'dormant' || isStoppedSeed || this.isStoppedPermanently) awake.delete(this)
     else awake.add(this)
     const { infoHash, infoHashV2 } = this.record
     const v1 = infoHashV2 === null ? infoHash : (this.contents?.infoHashV1?.toHex() ?? infoHash)
@@ -178,17 +177,21 @@ export class TorrentHandle {
     return this.phase.kind === 'checking' ? this.phase.previous : this.phase
   }
 
-  private get runningTorrent(): TorrentRun | null {
+  get runningTorrent(): TorrentRun | null {
     return this.phase.kind === 'running' ? this.phase.run : null
   }
 
-  private get metadataDownload(): MetadataDownload | null {
+  get metadataDownload(): MetadataDownload | null {
     return this.peerPhase.kind === 'metadata' ? this.peerPhase.download : null
+  }
+
+  get wasLastDormant(): boolean {
+    return this.peerPhase.kind === 'dormant'
   }
 
   /** Also true while the torrent wakes, unless its files must be hashed. */
   private get isDormant(): boolean {
-    return this.peerPhase.kind === 'dormant' && !(this.phase.kind === 'checking' && this.phase.progress > 0)
+    return this.wasLastDormant && !(this.phase.kind === 'checking' && this.phase.progress > 0)
   }
 
   private get errorMessage(): string | null {
@@ -227,9 +230,11 @@ export class TorrentHandle {
    * still applies until the agent exits.
    */
   async updateRecord(changed: Partial<TorrentRecord>): Promise<void> {
+    const { trackers } = this.record
     this.record = { ...this.record, ...changed }
     this.cachedStatusRow = null
-    if (changed.trackers !== undefined) this.peerDiscovery?.updateTrackers(this.record)
+    if (changed.trackers !== undefined)
+      this.peerDiscovery?.updateTrackers?.(changed.trackers.filter((url) => !trackers.includes(url)))
     if (changed.webSeeds !== undefined) this.runningTorrent?.webSeeds?.add(changed.webSeeds)
     if (!this.isRemoved) await this.context.recordStore.save(this.record)
   }
@@ -238,7 +243,7 @@ export class TorrentHandle {
    * Updates and saves the torrent's record, but logs a failure instead of rejecting. A full disk must not
    * crash the agent, and the next save writes the whole record.
    */
-  private async updateRecordOrLogError(changed: Partial<TorrentRecord>): Promise<void> {
+  async updateRecordOrLogError(changed: Partial<TorrentRecord>): Promise<void> {
     await this.updateRecord(changed).catch(({ message }: Error) =>
       this.context.log.warn({ torrent: this.record.name }, message),
     )
@@ -272,8 +277,10 @@ export class TorrentHandle {
       !this.needsReopen &&
       this.pendingRecheck === null &&
       this.record.completedAt !== null &&
-      this.record.completedEvent === 'done' &&
+      this.record.completedEvent !== 'waiting' &&
       !this.hasTemporaryPaths &&
+      // The agent keeps dialing a pinned peer.
+      !Object.values(this.record.peers).some(({ priority }) => priority === 'pin') &&
       (this.runningTorrent?.isIdleSeed ?? this.phase === STOPPED)
     const found = maySleep() ? await this.fileManager!.checkCompleteAndUnchanged() : null
     if (found === null || !maySleep()) return false
@@ -320,7 +327,7 @@ export class TorrentHandle {
     if (status.isQueued === isQueued && status.isStalled === isStalled && status.position === position)
       return false
     this.queueStatus = status
-    this.cachedStatusRow = null
+    this.enter(this.phase)
     // A failed torrent leaves the queue. Starting it for that reason would repeat its failing check forever.
     return status.isQueued !== isQueued && this.errorMessage === null
   }
@@ -435,15 +442,10 @@ export class TorrentHandle {
   /**
    * Checks up to `limit` files for changes by other programs, and restarts the torrent if there are any.
    * Returns the number of checked files, which is less than `limit` when the torrent's last file was reached.
-   * A dormant torrent checks all of its files at once.
    */
   async scanFilesForChanges(limit: number): Promise<number> {
     const { phase, unavailableFiles } = this
     if (phase.kind === 'running') return await phase.run.scanForChangedFiles(limit)
-    if (phase.kind === 'dormant') {
-      if ((await this.fileManager!.fingerprint()) !== phase.fingerprint) void this.wake()
-      return this.contents!.files.length
-    }
     if (this.waitsForSpace && this.shouldRun)
       await requireFreeSpace(mountPointOf(this.record.folder), MIN_FREE_BYTES_TO_RETRY).then(
         () => this.restart(),
@@ -462,6 +464,14 @@ export class TorrentHandle {
     )
       this.restart()
     return 0
+  }
+
+  /** Wakes a dormant torrent if one of its files has changed. Returns the number of checked files. */
+  async checkDormantFiles(): Promise<number> {
+    const { phase } = this
+    if (phase.kind !== 'dormant') return 0
+    if ((await this.fileManager!.fingerprint()) !== phase.fingerprint) void this.wake()
+    return this.contents!.files.length
   }
 
   private restart(): void {
@@ -626,7 +636,7 @@ export class TorrentHandle {
       },
     })
     this.enter({ kind: 'metadata', download, error: null })
-    this.startDiscovery(false)
+    this.startDiscovery()
     download.addPeerCandidates('manual', peersInMagnetLink(link))
     void fetchExactSource(link, this.context, download.signal, (reason) =>
       this.eventLog.add('source-error', reason),
@@ -726,14 +736,7 @@ export class TorrentHandle {
     if (this.isStoppedPermanently) return
     this.eventLog.add(this.record.paused ? 'paused' : 'queued')
     this.bitfieldWhenStopped ??= (await this.fileManager?.loadSavedBitfield()) ?? null
-    this.peerDiscovery = startPeriodicScrape(this.context, {
-      infoHashes: this.infoHashes,
-      isPrivate: this.contents?.private ?? false,
-      record: this.record,
-      onTrackerStatusChange: () => {
-        this.cachedStatusRow = null
-      },
-    })
+    this.peerDiscovery = startPeriodicScrape(this.context, this)
   }
 
   private async checkFilesAndStart(contents: KnownMetadata): Promise<void> {
@@ -821,9 +824,9 @@ export class TorrentHandle {
       events: this.createRunCallbacks(contents),
       onFileNameConflict: (from, to) => this.onFileNameConflict(from, to),
     })
-    const isWaking = this.peerPhase.kind === 'dormant' && run.torrent.hasAllPieces
+    const isWaking = this.wasLastDormant && run.torrent.hasAllPieces
     // A dormant torrent that has lost pieces must tell its trackers.
-    if (this.peerPhase.kind === 'dormant' && !isWaking) this.stopDiscovery()
+    if (this.wasLastDormant && !isWaking) this.stopDiscovery()
     this.enter({ kind: 'running', run, savedTransferBytes: 0, secondsUntilDormant: 0 })
     this.applyRateLimits()
     applySavedSettings(run, this.record)
@@ -847,7 +850,7 @@ export class TorrentHandle {
 
   private startSeekingPeers(contents: KnownMetadata, infoHashes: readonly Uint8Array[]): void {
     this.eventLog.add('started')
-    this.startDiscovery(contents.private, infoHashes)
+    this.startDiscovery(infoHashes)
     addDhtNodes(this.context, contents)
     this.addCandidatePeers('manual', peersInMagnetLink(this.record.link))
     this.addCandidatePeers('resume', this.record.recentPeers)
@@ -994,6 +997,7 @@ export class TorrentHandle {
     const peers = withPeerSettings(before, peer, updated)
     if (this.runningTorrent !== null)
       applyPeerSettings(this.runningTorrent, peer.address, peers[peer.address], before[peer.address])
+    void this.wake()
     await this.updateRecord({ peers })
   }
 
@@ -1028,35 +1032,17 @@ export class TorrentHandle {
    * Starts peer discovery with all permitted sources. Discovery that is already running continues, unless the
    * torrent's private flag or number of info-hashes has changed.
    */
-  private startDiscovery(isPrivate: boolean, infoHashes: readonly Uint8Array[] = this.infoHashes): void {
-    const { peerDiscovery: seeking } = this
-    if (seeking?.isPrivate === isPrivate && seeking.infoHashes.length === infoHashes.length) return
-    seeking?.stop()
-    const { uploadedBytes, downloadedBytes } = this.record
-    this.peerDiscovery = startPeerDiscovery(this.context, {
-      infoHashes,
-      isPrivate,
-      record: this.record,
-      completed: this.needsCompletedAnnounce,
-      onCompletedAcknowledged: () => this.updateRecordOrLogError({ completedEvent: 'done' }),
-      stats: () => {
-        const totals = transferTotalsOf(this.record, this.runningTorrent)
-        return {
-          ...announceStatsOf(this.runningTorrent, this.metadataDownload),
-          uploaded: totals.uploadedBytes - uploadedBytes,
-          downloaded: totals.downloadedBytes - downloadedBytes,
-          ...(this.peerPhase.kind === 'dormant' && { left: 0 }),
-        }
-      },
-      needsPeers: () => !this.isDormant && needsPeers(this.runningTorrent),
-      onPeers: (source, peers, areSeeds) => {
-        if (!(areSeeds && this.isDormant)) this.addCandidatePeers(source, peers)
-      },
-      onTrackerStatusChange: () => {
-        this.cachedStatusRow = null
-        this.eventLog.recordTrackerStatus(this.trackerStatuses())
-      },
-    })
+  private startDiscovery(infoHashes: readonly Uint8Array[] = this.infoHashes): void {
+    const { peerDiscovery: current, contents } = this
+    if (current?.private === (contents?.private ?? false) && current.infoHashes?.length === infoHashes.length)
+      return
+    current?.stop()
+    this.peerDiscovery = new ActiveDiscovery(this.context, this, infoHashes)
+  }
+
+  onTrackerStatusChange(): void {
+    this.cachedStatusRow = null
+    if (this.shouldRun) this.eventLog.recordTrackerStatus(this.trackerStatuses())
   }
 
   trackerStatuses(withWholeUrls = false): readonly TrackerStatus[] {
@@ -1065,7 +1051,7 @@ export class TorrentHandle {
 
   /** Announces to the trackers and the DHT. Returns false if the torrent is not running or uses neither. */
   announceNow(): boolean {
-    return this.peerDiscovery?.announceNow() ?? false
+    return this.peerDiscovery?.announceNow?.() ?? false
   }
 
   /**
@@ -1077,20 +1063,23 @@ export class TorrentHandle {
     this.stopDiscovery()
     const saved = this.updateRecord(changed)
     if (this.runningTorrent !== null || this.isDormant) this.restart()
-    else if (this.metadataDownload !== null) this.startDiscovery(this.contents?.private ?? false)
+    else if (this.metadataDownload !== null) this.startDiscovery()
     else if (hadDiscovery) void this.startOrStopAsConfigured()
     await saved
   }
 
-  private addCandidatePeers(source: PeerDiscoverySource, peers: readonly Candidate[]): void {
+  addCandidatePeers(source: PeerDiscoverySource, peers: readonly Candidate[]): void {
     const target = this.runningTorrent ?? this.metadataDownload
     if (target !== null) target.addPeerCandidates(source, peers)
     else if (this.isDormant && peers.length > 0)
       void this.wake().then((run) => run?.addPeerCandidates(source, peers))
   }
 
-  private get needsCompletedAnnounce(): boolean {
-    return this.record.completedEvent === 'due' && this.runningTorrent?.torrent.hasAllPieces === true
+  get needsCompletedAnnounce(): boolean {
+    return (
+      this.record.completedEvent === 'due' &&
+      (this.runningTorrent?.torrent.hasAllPieces ?? this.wasLastDormant)
+    )
   }
 
   /** A torrent that lacks wanted pieces again, such as those of a newly selected file, completes again. */
@@ -1100,7 +1089,7 @@ export class TorrentHandle {
   }
 
   private async onDownloadComplete(): Promise<void> {
-    if (this.needsCompletedAnnounce) this.peerDiscovery?.completed()
+    if (this.needsCompletedAnnounce) this.peerDiscovery?.announcer?.completed()
     if (this.record.completedAt !== null) return
     this.context.log.info({ torrent: this.record.name }, 'complete')
     this.eventLog.add('complete')
@@ -1132,51 +1121,40 @@ export class TorrentHandle {
   }
 
   /** True if the torrent is idle, so that the cached row is still accurate. */
-  private isCachedRowCurrent({ state, problem, uploadedBytes }: TorrentRow): boolean {
-    if (this.phase.kind === 'checking' || this.phase.kind === 'metadata') return false
-    const torrent = this.runningTorrent?.torrent
-    if (torrent === undefined) return true
-    // The cached status row is stale if the upload total has changed, even if no peer is connected now.
-    if (this.record.uploadedBytes + torrent.uploadedBytes !== uploadedBytes) return false
+  private isCachedRowCurrent({ state, peers, problem, uploadedBytes }: TorrentRow): boolean {
+    const { runningTorrent: run, phase } = this
+    if (run === null) return phase.kind !== 'checking' && phase.kind !== 'metadata'
     return (
-      torrent.peers.size === 0 &&
-      torrent.hasAllWantedPieces === (state === 'seeding') &&
-      (this.finalMoveError ?? torrent.diskError) === problem
+      state === 'seeding' &&
+      run.isComplete &&
+      peers + run.torrent.peers.size === 0 &&
+      // A peer may have come and gone.
+      this.record.uploadedBytes + run.torrent.uploadedBytes === uploadedBytes &&
+      (this.finalMoveError ?? run.torrent.diskError) === problem
     )
   }
 
   /** Returns the torrent's status row. Returns the same object as long as nothing changes. */
   toStatusRow(): TorrentRow {
     const { runningTorrent, cachedStatusRow } = this
-    const pieces = runningTorrent?.torrent.verifiedPieceCount ?? -1
-    if (
-      cachedStatusRow !== null &&
-      cachedStatusRow.peers === 0 &&
-      this.isCachedRowCurrent(cachedStatusRow) &&
-      pieces === this.pieceCountOfCachedRow
-    )
-      return cachedStatusRow
-    this.pieceCountOfCachedRow = pieces
+    if (cachedStatusRow !== null && this.isCachedRowCurrent(cachedStatusRow)) return cachedStatusRow
     const { record, contents, bitfieldWhenStopped, state, activity } = this
-    const checkProgress =
-      runningTorrent?.finalCheckProgress ?? (this.phase.kind === 'checking' ? this.phase.progress : 0)
-    const trackerStatuses = this.trackerStatuses()
-    const peers = runningTorrent?.torrent.peers.size ?? this.metadataDownload?.connections.size ?? 0
     const next = torrentRow({
       record,
       contents,
       runningTorrent,
       bitfieldWhenStopped,
       state,
-      checkProgress,
+      checkProgress:
+        runningTorrent?.finalCheckProgress ?? (this.phase.kind === 'checking' ? this.phase.progress : 0),
       problem: this.errorMessage ?? this.finalMoveError ?? runningTorrent?.torrent.diskError ?? null,
       hasConflict: state === 'failed' && this.fileManager?.hasConflict === true,
       activity,
       goalReached: record.stoppedByGoal || this.slowSeedingLimit !== null,
       path: this.fileManager?.contentPath ?? null,
       queuePosition: this.queueStatus.position,
-      trackerStatuses,
-      peers,
+      trackerStatuses: this.trackerStatuses(),
+      peers: runningTorrent?.torrent.peers.size ?? this.metadataDownload?.connections.size ?? 0,
       slowed: this.slowSeedingLimit !== null,
     })
     if (

@@ -39,7 +39,7 @@ export async function openPushNotifier(
   const detector = new NotificationDetector()
   // Poll even without subscribers, so that a new subscriber gets the very next event.
   const poll = (): void => {
-    for (const notification of detector.detectNotifications(agent.listTorrentRows(), Date.now()))
+    for (const notification of detector.detectNotifications(agent.listTorrentRows(true), Date.now()))
       notifier.notifyAllSubscribers(notification)
   }
   poll()

@@ -6,8 +6,12 @@ import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
-import { readTorrent } from '../session/sources.ts'
-import { makeTempDir, startTestSession } from './running-agent.case.ts'
+import { NotificationDetector } from '../api/push/events.ts'
+import { createTorrent } from '../session/create/create.ts'
+import type { Session } from '../session/session.ts'
+import { parseMagnetLink, readTorrent } from '../session/sources.ts'
+import { TorrentHandle } from '../session/torrent-handle.ts'
+import { isSeeding, makeTempDir, startTestAgent, startTestSession } from './running-agent.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
 
 const TIMEOUT_MS = 20_000
@@ -65,4 +69,100 @@ test('a dormant torrent notices that its file is gone', async (t) => {
   const { handle, path } = await startDormantSeed(t)
   await rm(path)
   await until('the torrent fails', TIMEOUT_MS, () => handle.toStatusRow().state === 'failed')
+})
+
+/** Returns a session with `count` dormant torrents, named by their numbers. */
+async function startLibrary(t: TestContext, count: number) {
+  const dir = await makeTempDir(t)
+  const started = await startTestSession(dir)
+  const folder = join(dir, 'files')
+  for (let i = 0; i < count; i++) {
+    const { data, torrentFileBytes } = testTorrent(String(i), randomBytes(100))
+    await writeFile(join(folder, String(i)), data)
+    await started.session.add(readTorrent(torrentFileBytes), { folder })
+  }
+  await untilAllAreDormant(started.session)
+  return { ...started, dir, folder }
+}
+
+const untilAllAreDormant = ({ indexes }: Session) =>
+  until('all torrents are dormant', TIMEOUT_MS, () => indexes.awake.size === 0)
+
+for (const version of ['v2', 'hybrid'] as const)
+  test(`a dormant ${version} torrent responds to a handshake with its v2 info-hash`, async (t) => {
+    const [{ session: seed, folder }, { session, folder: target }] = [
+      await startLibrary(t, 0),
+      await startLibrary(t, 0),
+    ]
+    const [path, data] = [join(folder, 'film'), randomBytes(100_000)]
+    await writeFile(path, data)
+    const created = await createTorrent({ path, version, hashPool: seed.context.peerManager.disk.hashPool })
+    assert.ok(created.ok)
+    const source = readTorrent(created.torrentFileBytes)
+    await seed.add(source, { folder })
+    await untilAllAreDormant(seed)
+    const link = `magnet:?xt=urn:btmh:1220${source.infoHashV2!.toHex()}&x.pe=127.0.0.1:${seed.context.peerManager.listenPort}`
+    assert.equal(seed.findByInfoHashes(parseMagnetLink(link)).length, 1)
+    const leecher = session.requireTorrent(
+      (await session.add(parseMagnetLink(link), { folder: target })).infoHash,
+    )
+    await until('the download ends', TIMEOUT_MS, () => leecher.toStatusRow().state === 'seeding')
+    assert.deepEqual(await readFile(join(target, 'film')), data)
+  })
+
+test('with a seed limit, a tick and an `add` visit only some torrents, and the queue keeps its order', async (t) => {
+  const { session, folder } = await startLibrary(t, 60)
+  await session.updateSettings({ queue: { maxDownloads: 1, maxSeeds: 2, stalledAfterSeconds: 3600 } })
+  const all = [...session.torrents.values()]
+  await Promise.all(all.map((handle) => handle.startOrStopAsConfigured()))
+  const rows = t.mock.method(TorrentHandle.prototype, 'toStatusRow')
+  const countVisited = () => new Set(rows.mock.calls.map((call) => call.this)).intersection(new Set(all)).size
+  session.scheduler.tick()
+  assert.ok(countVisited() <= 30, `${countVisited()} torrents were visited`)
+  rows.mock.resetCalls()
+  await session.add(readTorrent(testTorrent('new', randomBytes(100)).torrentFileBytes), { folder })
+  assert.ok(countVisited() < all.length)
+  for (const [i, handle] of all.slice(0, 10).entries()) {
+    await session.pause([handle])
+    await until(`torrent ${i + 2} seeds`, TIMEOUT_MS, () => all[i + 2]!.toStatusRow().state === 'seeding')
+    assert.equal(all[i + 3]!.toStatusRow().state, 'queued')
+  }
+  const positions = [...session.torrentRows()].map(({ queuePosition }) => queuePosition)
+  assert.deepEqual(positions, [...all.map((_, i) => i + 1), 1])
+})
+
+test('a seeding goal stops dormant torrents', async (t) => {
+  const { session } = await startLibrary(t, 30)
+  const { seedingGoal } = session.settingsStore.settings
+  await session.updateSettings({ seedingGoal: { ...seedingGoal, ratio: 0, action: 'stop' } })
+  await until('all stop', TIMEOUT_MS, () => [...session.torrentRows()].every((row) => row.goalReached))
+})
+
+test('both APIs list dormant torrents as complete, and wake none', async (t) => {
+  const { dir, stop } = await startLibrary(t, 3)
+  await stop()
+  const wake = t.mock.method(TorrentHandle.prototype, 'wake')
+  const { client, control } = await startTestAgent(dir, { qbittorrentApi: true })
+  const authorization = `Bearer ${(await readFile(join(dir, 'data/control-token'), 'utf8')).trim()}`
+  const get = async (path: string) =>
+    JSON.parse(await (await fetch(`http://${control}/api/v2/${path}`, { headers: { authorization } })).text())
+  const list = async () => (await client.request({ command: 'list' })).torrents
+  await until('all seed', TIMEOUT_MS, async () => (await list()).every(isSeeding))
+  for (const { hash, state, progress } of await get('torrents/info')) {
+    assert.deepEqual([state, progress], ['stalledUP', 1])
+    assert.equal((await get(`torrents/files?hash=${hash}`))[0].progress, 1)
+    await get(`torrents/properties?hash=${hash}`)
+    await get(`torrents/trackers?hash=${hash}`)
+  }
+  await get('sync/maindata')
+  const mine = new Set((await list()).map(({ infoHash }) => infoHash))
+  assert.ok(wake.mock.calls.every((call) => !mine.has((call.this as TorrentHandle).record.infoHash)))
+})
+
+test('a download that wakes is not reported as done again', async (t) => {
+  const row = { ...(await startDormantSeed(t)).handle.toStatusRow(), downloadedBytes: 1, completedAt: 5 }
+  const detector = new NotificationDetector()
+  detector.detectNotifications([], 10)
+  assert.deepEqual(detector.detectNotifications([row], 20), [])
+  assert.equal(detector.detectNotifications([{ ...row, infoHash: 'new', completedAt: 25 }], 30).length, 1)
 })

@@ -178,7 +178,12 @@ test('saved DHT state restores the node ID and known nodes, and malformed state 
 })
 
 test('in fallback mode a torrent is looked up only while its trackers fail; in mode on, always', () => {
-  const torrent = { infoHash: new Uint8Array(20), port: 1, needsPeers: () => false, onPeers: () => {} }
+  const torrent = {
+    infoHash: new Uint8Array(20),
+    listener: { listenPort: 1 },
+    needsPeers: () => false,
+    onPeers: () => {},
+  }
   const schedule = new DhtLookupSchedule('fallback')
   const open = schedule.add({ ...torrent, trackersFail: false })
   assert.equal(schedule.takeNextDueTorrent(0), null)
@@ -196,12 +201,29 @@ test('in fallback mode a torrent is looked up only while its trackers fail; in m
   assert.equal(always.takeNextDueTorrent(0), shared)
 })
 
+test('dormant torrents take turns, are all announced, and do not delay a download', () => {
+  const schedule = new DhtLookupSchedule('on')
+  const base = { infoHash: new Uint8Array(20), listener: { listenPort: 1 }, trackersFail: true, onPeers() {} }
+  let [checks, isStarved] = [0, false]
+  const download = schedule.add({ ...base, needsPeers: () => isStarved })
+  const seeds = Array.from({ length: 2000 }, () =>
+    schedule.add({ ...base, isDormant: () => true, needsPeers: () => ++checks < 0 }),
+  )
+  for (let second = 0; second < 300; second++)
+    for (let due = null; (due = schedule.takeNextDueTorrent(second * 1000)); )
+      schedule.onLookupEnd(due, 8, second * 1000, 0)
+  assert.ok(seeds.every(({ announcedNodeCount }) => announcedNodeCount === 8))
+  ;[checks, isStarved] = [0, true]
+  assert.equal(schedule.takeNextDueTorrent(300_000), download)
+  assert.ok(checks < 200, `${checks} torrents were checked`)
+})
+
 test('a download that loses its peers is looked up at once, and then with a backoff of up to a minute', () => {
   let needsPeers = false
   const schedule = new DhtLookupSchedule('on')
   const torrent = schedule.add({
     infoHash: new Uint8Array(20),
-    port: 1,
+    listener: { listenPort: 1 },
     trackersFail: true,
     needsPeers: () => needsPeers,
     onPeers: () => {},

@@ -38,13 +38,13 @@ for (const [host, bracketed] of [
     ]
     const found = Promise.withResolvers<unknown>()
     const torrent = { infoHash: randomBytes(20), trackersFail: false, needsPeers: () => true }
-    one.subscribe({ ...torrent, port: 7000, onPeers: () => {} })
+    one.subscribe({ ...torrent, listener: { listenPort: 7000 }, onPeers: () => {} })
     // Pick the other node's peer by its port, because the results may also include the searcher's own
     // announce.
     const onPeers = (peers: readonly Candidate[]): void => {
       const peer = peers.find(({ port }) => port === 7000)
       if (peer !== undefined) found.resolve(peer)
     }
-    other.subscribe({ ...torrent, port: 7001, onPeers })
+    other.subscribe({ ...torrent, listener: { listenPort: 7001 }, onPeers })
     assert.deepEqual(await found.promise, { address: host, port: 7000 })
   })

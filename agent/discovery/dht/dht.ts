@@ -44,16 +44,6 @@ export type DhtOptions = {
   readonly readOnly: boolean
 }
 
-/** Handle for a torrent that is periodically looked up and announced. */
-export type DhtSubscription = {
-  trackersFail(failing: boolean): void
-  /** Starts a lookup as soon as possible. Returns false if the mode keeps the torrent off the DHT. */
-  lookUpNow(): boolean
-  /** Returns the torrent's DHT status. `unixNowMs` is the base of its times. */
-  status(unixNowMs: number): DhtRow
-  stop(): void
-}
-
 type AddressFamilyNode = { readonly family: Family; readonly node: DhtProtocolNode }
 
 export class Dht {
@@ -209,7 +199,8 @@ export class Dht {
   }
 
   private async searchAndAnnounceTorrent(torrent: ScheduledTorrent): Promise<void> {
-    const { infoHash, port: announcePort } = torrent
+    const { infoHash } = torrent
+    const announcePort = torrent.listener.listenPort
     const translatePort = (port: number, address: string) => this.options.network.announcedPort(port, address)
     const shouldContinue = () => this.lookupSchedule.shouldUseDhtFor(torrent)
     const onPeers = (found: Endpoint[]): void => {
@@ -228,24 +219,29 @@ export class Dht {
     this.lookupSchedule.onLookupEnd(torrent, announcedNodeCount, performance.now(), Math.random())
   }
 
-  subscribe(torrent: DhtTorrent): DhtSubscription {
-    const followed = this.lookupSchedule.add(torrent)
+  /** Looks up and announces a torrent periodically, until `unsubscribe`. */
+  subscribe(torrent: DhtTorrent): ScheduledTorrent {
     this.scheduleImmediateTick()
-    return {
-      trackersFail: (failing) => {
-        followed.trackersFail = failing
-        if (failing) this.scheduleImmediateTick()
-      },
-      lookUpNow: () => {
-        this.retryNow([followed])
-        return this.lookupSchedule.shouldUseDhtFor(followed)
-      },
-      status: (unixNowMs) => this.statusOf(followed, unixNowMs),
-      stop: () => this.lookupSchedule.remove(followed),
-    }
+    return this.lookupSchedule.add(torrent)
   }
 
-  private statusOf(torrent: ScheduledTorrent, unixNowMs: number): DhtRow {
+  unsubscribe(torrent: ScheduledTorrent): void {
+    this.lookupSchedule.remove(torrent)
+  }
+
+  setTrackersFail(torrent: ScheduledTorrent, failing: boolean): void {
+    torrent.trackersFail = failing
+    if (failing) this.scheduleImmediateTick()
+  }
+
+  /** Starts a lookup as soon as possible. Returns false if the mode keeps the torrent off the DHT. */
+  lookUpNow(torrent: ScheduledTorrent): boolean {
+    this.retryNow([torrent])
+    return this.lookupSchedule.shouldUseDhtFor(torrent)
+  }
+
+  /** Returns the torrent's DHT status. `unixNowMs` is the base of its times. */
+  statusOf(torrent: ScheduledTorrent, unixNowMs: number): DhtRow {
     if (!this.lookupSchedule.shouldUseDhtFor(torrent)) return { state: this.isEnabled ? 'standby' : 'off' }
     if (this.hasNoNodes) return { state: 'bootstrapping' }
     const waitMs = nextLookupAtMs(torrent) - performance.now()

@@ -209,7 +209,13 @@ export function followTorrents(
     for (const { address } of peers) foundAddresses.add(address)
   }
   const torrents = infoHashes.map((infoHash) =>
-    schedule.add({ infoHash, port: 7000, trackersFail: true, needsPeers: () => needsPeers, onPeers }),
+    schedule.add({
+      infoHash,
+      listener: { listenPort: 7000 },
+      trackersFail: true,
+      needsPeers: () => needsPeers,
+      onPeers,
+    }),
   )
   const tick = (): void => {
     clock.after(200, tick)

@@ -6,6 +6,7 @@
 // agent/session/peer-sources.ts).
 
 import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
+import { takeTurns } from '../turns.ts'
 
 /** `fallback` uses the DHT only while a torrent's trackers fail or it has none. */
 export type DhtMode = 'off' | 'on' | 'fallback'
@@ -16,16 +17,20 @@ const ANNOUNCE_INTERVAL_MS = 15 * 60_000
 const BASE_RETRY_DELAY_MS = 1000
 const MAX_RETRY_DELAY_MS = 60_000
 const MAX_CONCURRENT_LOOKUPS = 12
+/** Beyond this many torrents, the oldest dormant ones take turns instead of being checked at every call. */
+const MAX_WATCHED_TORRENTS = 100
+const TORRENTS_PER_TURN = 25
 
 export type DhtTorrent = {
   /** The 20-byte infohash. For a v2 torrent, it is the truncated SHA-256 hash. */
   readonly infoHash: Uint8Array
-  /** The listen port to announce. It is read at each lookup, so it may be a getter. */
-  readonly port: number
+  /** Has the port to announce, which is read at each lookup. */
+  readonly listener: { readonly listenPort: number }
   /** True if the torrent's trackers are failing or it has none. */
   trackersFail: boolean
   /** Returns true while the torrent is incomplete and no peer sends it data. */
   readonly needsPeers: () => boolean
+  readonly isDormant?: () => boolean
   readonly onPeers: (peers: Endpoint[]) => void
 }
 
@@ -43,6 +48,8 @@ export type ScheduledTorrent = DhtTorrent & {
 export class DhtLookupSchedule {
   mode: DhtMode
   private readonly torrents = new Set<ScheduledTorrent>()
+  private readonly watched = new Set<ScheduledTorrent>()
+  private readonly nextTurn = takeTurns(this.torrents, TORRENTS_PER_TURN)
   private activeLookupCount = 0
 
   constructor(mode: DhtMode) {
@@ -55,27 +62,27 @@ export class DhtLookupSchedule {
 
   add(torrent: DhtTorrent): ScheduledTorrent {
     const added = {
-      ...torrent,
-      get port() {
-        return torrent.port
-      },
       isLookupRunning: false,
       lookupEndedAtMs: -Infinity,
       retryDelayMs: BASE_RETRY_DELAY_MS,
       jitterFactor: 1,
       announcedNodeCount: 0,
+      ...torrent,
     }
     this.torrents.add(added)
+    this.watched.add(added)
     return added
   }
 
   remove(torrent: ScheduledTorrent): void {
     this.torrents.delete(torrent)
+    this.watched.delete(torrent)
   }
 
   /** Makes torrents due, by default all. One whose lookup is running is due again when that lookup ends. */
   markDue(torrents: Iterable<ScheduledTorrent> = this.torrents): void {
     for (const torrent of torrents) {
+      this.watched.add(torrent)
       torrent.lookupEndedAtMs = -Infinity
       torrent.retryDelayMs = BASE_RETRY_DELAY_MS
     }
@@ -92,7 +99,8 @@ export class DhtLookupSchedule {
     if (this.activeLookupCount >= MAX_CONCURRENT_LOOKUPS) return null
     let found: ScheduledTorrent | null = null
     let earliestMs = now
-    for (const torrent of this.torrents) {
+    for (const torrent of [...this.nextTurn(), ...this.watched]) {
+      if (this.watched.size > MAX_WATCHED_TORRENTS && torrent.isDormant?.()) this.watched.delete(torrent)
       if (torrent.isLookupRunning || !this.shouldUseDhtFor(torrent)) continue
       const dueAtMs = nextLookupAtMs(torrent)
       // On a tie the newest torrent wins, so that it does not wait for a large library's first announces.

@@ -20,6 +20,7 @@ import {
   type AnnounceOutcome,
   type AnnounceStats,
   type PendingAnnounce,
+  type SharedTrackerInfo,
   type Tracker,
   TrackerTiers,
 } from './tiers.ts'
@@ -76,7 +77,7 @@ export type TorrentAnnounceOptions = {
   /** The torrent's 20-byte infohashes (see lib/wire/bittorrent/metainfo.ts). A hybrid torrent has two. */
   readonly infoHashes: readonly Uint8Array[]
   /** The torrent's own tracker tiers (BEP 12). A tier is used only if the earlier ones fail. */
-  readonly tiers: TieredUrls
+  readonly tiers?: TieredUrls
   /** Additional tiers, announced to independently of the torrent's own. */
   readonly extraTiers?: TieredUrls
   /** True for a private torrent (BEP 27), which uses one tracker at a time. */
@@ -130,6 +131,8 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   const bep34Records = network.isDirect ? new Bep34RecordCache(options.nameServers) : null
   const udpClient = openUdpTrackerClient(trackerHosts, network)
   const clock = { now: () => performance.now(), after: (ms: number, run: () => void) => setTimeout(run, ms) }
+  const exiting = Promise.withResolvers<void>()
+  const torrents = new Set<TorrentAnnouncer>()
   const context: AnnouncerContext = {
     signer: null,
     ...options,
@@ -140,20 +143,24 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     peerNameResolver: new PeerHostNameResolver(createDnsCache({ lookup: network.lookup })),
     pacer: new AnnouncePacer(clock),
     stoppingSessions: new StoppingSessions(),
+    torrents,
+    exiting: exiting.promise,
+    changeCounts: { port: 0, interface: 0 },
+    isSameTracker(a, b) {
+      const [first, second] = [hostPortOf(a), hostPortOf(b)]
+      return first !== null && second !== null && trackerHosts.isSameTracker(first.host, second.host)
+    },
+    isUnresponsive: (url) => trackerHosts.isUnresponsive(trackerOrigin(url)),
   }
-  const torrents = new Set<TorrentAnnouncer>()
   const scrapes = new PausedTorrentScraper(context)
   const reannounceAll = (change?: NetworkChange): void => {
+    if (change !== undefined) context.changeCounts[change]++
     for (const torrent of torrents) torrent.reannounce(change)
   }
   const stopWatchers = [watchNetworkChanges(reannounceAll), network.onChange(reannounceAll)]
   return {
     addToAllowlist: options.addressPolicy.addToAllowlist,
-    addTorrent(torrent) {
-      const added = new TorrentAnnouncer(context, torrent, () => torrents.delete(added))
-      torrents.add(added)
-      return added
-    },
+    addTorrent: (torrent) => new TorrentAnnouncer(context, torrent),
     startPeriodicScrape: (infoHash, urls, onView) =>
       scrapes.startPeriodicScrape(infoHash, urls, (url, counts) =>
         onView({
@@ -169,7 +176,8 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     async stop() {
       scrapes.stop()
       for (const stopWatching of stopWatchers) stopWatching()
-      const stopped = Promise.all([...torrents].map((torrent) => torrent.stopBeforeProcessExit()))
+      exiting.resolve()
+      const stopped = Promise.all([...torrents].map((torrent) => torrent.stop()))
       await awaitOrTimeOut(STOPPED_ANNOUNCE_TIMEOUT_MS, stopped)
       for (
         let i = 0;
@@ -185,11 +193,16 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   }
 }
 
-type AnnouncerContext = AnnounceContext & {
-  readonly pacer: AnnouncePacer
-  readonly stoppingSessions: StoppingSessions
-  getListenPort(): number
-}
+type AnnouncerContext = AnnounceContext &
+  SharedTrackerInfo & {
+    readonly torrents: Set<TorrentAnnouncer>
+    /** Resolves at shutdown, from when `stopped` waits only briefly for earlier announces. */
+    readonly exiting: Promise<void>
+    readonly changeCounts: Record<NetworkChange, number>
+    readonly pacer: AnnouncePacer
+    readonly stoppingSessions: StoppingSessions
+    getListenPort(): number
+  }
 
 /** One announce to one tracker. It consists of a request for each info-hash and address family. */
 type AnnounceExchange = {
@@ -206,36 +219,27 @@ export class TorrentAnnouncer {
   private readonly options: TorrentAnnounceOptions
   /** The torrent's own tiers and the additional ones. The two lists are announced to independently. */
   private readonly ownAndExtraTiers: readonly TrackerTiers[]
-  private readonly onClosed: () => void
-  private readonly trackerIdsByUrl = new Map<string, Map<string, string>>()
   private tickTimer: NodeJS.Timeout | undefined
   /**
    * In the phase `leaving`, the `stopped` announces are being sent. In `superseded` they still are, but the
    * torrent has already been started again.
    */
   private phase: 'running' | 'leaving' | 'superseded' | 'aborted' = 'running'
-  private readonly changeCounts: Record<NetworkChange, number> = { port: 0, interface: 0 }
   private stopPromise: Promise<void> | null = null
-  private readonly processExitSignal = Promise.withResolvers<void>()
   private readonly inFlightAnnounces = new Set<AnnounceExchange>()
   /** The latest announce to each tracker URL. */
-  private readonly latestAnnounceByUrl = new Map<string, Pick<AnnounceExchange, 'event' | 'reply'>>()
+  private readonly latestAnnounceByUrl = new Map<
+    string,
+    Pick<AnnounceExchange, 'event' | 'reply'> & Pick<AnnounceParams, 'trackerIds'>
+  >()
   /** The tracker URLs that acknowledged `completed`. */
   private readonly completedAckedUrls: Set<string>
 
-  constructor(context: AnnouncerContext, options: TorrentAnnounceOptions, onClosed: () => void) {
+  constructor(context: AnnouncerContext, options: TorrentAnnounceOptions) {
     this.context = context
     this.options = options
-    this.onClosed = onClosed
-    const { trackerHosts } = context
-    const known = {
-      isSameTracker: (a: string, b: string) => {
-        const [first, second] = [hostPortOf(a), hostPortOf(b)]
-        return first !== null && second !== null && trackerHosts.isSameTracker(first.host, second.host)
-      },
-      isUnresponsive: (url: string) => trackerHosts.isUnresponsive(trackerOrigin(url)),
-    }
-    this.ownAndExtraTiers = [0, 1].map(() => new TrackerTiers(options.private, Math.random, known))
+    context.torrents.add(this)
+    this.ownAndExtraTiers = [0, 1].map(() => new TrackerTiers(options.private, Math.random, context))
     const earlier = context.stoppingSessions.findByInfoHashes(options.infoHashes)
     for (const stoppingSession of earlier) stoppingSession.onTorrentRestarted()
     // Share this set with the torrent's announcer from before the pause, whose `completed` may be in flight.
@@ -256,7 +260,6 @@ export class TorrentAnnouncer {
    * connect until then. Otherwise the announce waits until the trackers allow it.
    */
   reannounce(change?: NetworkChange): void {
-    if (change !== undefined) this.changeCounts[change]++
     for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now(), change === 'port')
     this.tick()
   }
@@ -271,12 +274,6 @@ export class TorrentAnnouncer {
   stop(): Promise<void> {
     this.stopPromise ??= this.sendStoppedToAllTrackers()
     return this.stopPromise
-  }
-
-  /** Like `stop`, but `stopped` waits only briefly for earlier announces. */
-  stopBeforeProcessExit(): Promise<void> {
-    this.processExitSignal.resolve()
-    return this.stop()
   }
 
   /** Cancels all requests and sends no further ones. */
@@ -325,7 +322,7 @@ export class TorrentAnnouncer {
     await Promise.all(stops.map(({ done }) => done))
     void Promise.all([...this.inFlightAnnounces].map(({ allRequestsEnded }) => allRequestsEnded))
       .then(remove)
-      .then(this.onClosed)
+      .then(() => this.context.torrents.delete(this))
   }
 
   /**
@@ -373,7 +370,7 @@ export class TorrentAnnouncer {
       [...this.inFlightAnnounces].filter((exchange) => exchange.url === url)
     await Promise.all(
       pending().map(async ({ event, allRequestsEnded, cancelRequests }) => {
-        if (!isUdpUrl(url)) await Promise.race([allRequestsEnded, this.processExitSignal.promise])
+        if (!isUdpUrl(url)) await Promise.race([allRequestsEnded, this.context.exiting])
         await awaitOrTimeOut(
           event === 'completed' ? IN_FLIGHT_COMPLETED_WAIT_MS : IN_FLIGHT_ANNOUNCE_WAIT_MS,
           allRequestsEnded,
@@ -390,7 +387,7 @@ export class TorrentAnnouncer {
    * Replaces the trackers. Existing ones keep their schedule, except those listed in `reset` that have
    * never succeeded.
    */
-  setTiers(tiers: TieredUrls, extraTiers: TieredUrls = [], reset: readonly string[] = []): void {
+  setTiers(tiers: TieredUrls = [], extraTiers: TieredUrls = [], reset: readonly string[] = []): void {
     const ownTrackers = new Set(tiers.flat())
     this.ownAndExtraTiers[0]!.setTrackers(tiers, trackerUrlError, reset)
     this.ownAndExtraTiers[1]!.setTrackers(
@@ -460,13 +457,13 @@ export class TorrentAnnouncer {
     if (this.phase !== 'running') return false
     const isRepeat = announce.event === 'completed' && this.completedAckedUrls.has(url)
     const event = !isRepeat ? announce.event : mayListThisPeer ? '' : 'started'
-    const changesBefore = { ...this.changeCounts }
+    const changesBefore = { ...this.context.changeCounts }
     const reply = await this.sendAnnounce(url, event, this.options.stats()).reply
     if (this.phase !== 'running') return reply.kind === 'success'
     tiers.recordReply(announce, reply, performance.now(), this.options.stats())
     // Repeat an announce that was in flight during a change. It had the old port, or used a dead socket.
     for (const change of ['port', 'interface'] as const)
-      if (this.changeCounts[change] > changesBefore[change])
+      if (this.context.changeCounts[change] > changesBefore[change])
         tiers.reannounce(performance.now(), change === 'port')
     this.options.onTrackerStatusChange?.()
     this.tick()
@@ -474,10 +471,9 @@ export class TorrentAnnouncer {
   }
 
   private sendAnnounce(url: string, event: AnnounceEvent, stats: AnnounceStats): AnnounceExchange {
-    const { context } = this
-    const { infoHashes, peerId, onPeers, onCompletedAcknowledged } = this.options
-    let trackerIds = this.trackerIdsByUrl.get(url)
-    if (trackerIds === undefined) this.trackerIdsByUrl.set(url, (trackerIds = new Map()))
+    const { context, options } = this
+    const { infoHashes, peerId } = options
+    const trackerIds = this.latestAnnounceByUrl.get(url)?.trackerIds ?? new Map()
     const slowTimer = setTimeout(
       () => context.trackerHosts.setUnresponsive(trackerOrigin(url), true),
       UNRESPONSIVE_AFTER_MS,
@@ -493,9 +489,9 @@ export class TorrentAnnouncer {
       stats,
       signal: cancel.signal,
       trackerIds,
-      private: this.options.private,
+      private: options.private,
       numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, stats.peersWanted),
-      onPeers: (...found) => this.phase === 'running' && onPeers(...found),
+      onPeers: (...found) => this.phase === 'running' && options.onPeers(...found),
       onRequestSent: (request) => requests.push(request),
     })
     const allRequestsEnded = reply.then(async ({ kind }) => {
@@ -503,7 +499,7 @@ export class TorrentAnnouncer {
       if (!cancel.signal.aborted) context.trackerHosts.setUnresponsive(trackerOrigin(url), kind === 'silent')
       if (event === 'completed' && kind === 'success') {
         this.completedAckedUrls.add(url)
-        await onCompletedAcknowledged?.()
+        await options.onCompletedAcknowledged?.()
       }
       await Promise.all(requests)
       this.inFlightAnnounces.delete(exchange)
@@ -516,7 +512,7 @@ export class TorrentAnnouncer {
       cancelRequests: () => cancel.abort(),
     }
     this.inFlightAnnounces.add(exchange)
-    this.latestAnnounceByUrl.set(url, { event, reply })
+    this.latestAnnounceByUrl.set(url, { event, reply, trackerIds })
     return exchange
   }
 }

@@ -17,6 +17,8 @@ export type QueueStatus = {
   readonly isQueued: boolean
   /** True if the torrent runs without a slot, because it transfers no data. */
   readonly isStalled: boolean
+  /** True for a seed that holds a slot or waits for one. */
+  readonly needsSeedSlot?: boolean
   /** The position among the downloads or among the seeds, from 1. Null if those have no limit. */
   readonly position: number | null
 }
@@ -32,7 +34,7 @@ export function assignSlots(entries: readonly QueueEntry[], settings: Settings['
     if (group.limit === null) return NOT_IN_QUEUE
     const isStalled = needsSlot && group.limit > 0 && inactiveMs >= settings.stalledAfterSeconds * 1000
     const isQueued = needsSlot && !isStalled && (mustWait || group.usedSlots++ >= group.limit)
-    return { isQueued, isStalled, position: ++group.count }
+    return { isQueued, isStalled, needsSeedSlot: isSeed && needsSlot && !isStalled, position: ++group.count }
   })
 }
 

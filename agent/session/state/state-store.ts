@@ -2,6 +2,7 @@
 // are saved before a command is acknowledged, so they survive a crash. Piece state is stored separately as
 // resume data (agent/storage/io/resume.ts).
 
+import { readFileSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ContentLayout, FilePriority } from '@skep/wire/agent/control.ts'
@@ -219,8 +220,6 @@ export function withSeedingTimes(record: TorrentRecord, times: SeedingTimes): To
   return isNewer ? { ...record, seedingSeconds, idleSeconds } : record
 }
 
-/** Number of state files that are read concurrently. */
-const CONCURRENT_READS = 16
 /** How long the files of a removed, unfinished download are remembered: 90 days. */
 const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
 const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
@@ -249,23 +248,16 @@ export class TorrentRecordStore {
         await removeFile(path).catch(() => {})
     const names = entries.filter((name) => STATE_FILE_NAME_PATTERN.test(name))
     const found: TorrentRecord[] = []
-    const read = async (): Promise<void> => {
-      for (let name = names.pop(); name !== undefined; name = names.pop()) {
-        const path = join(this.folder, name)
-        try {
-          const record: TorrentRecord = {
-            ...RECORD_DEFAULTS,
-            ...parseRecord(String(await readFileIfExists(path))),
-          }
-          if (`${record.infoHash}.json` !== name)
-            throw new Error('the file name does not match the info-hash')
-          found.push(record)
-        } catch (error) {
-          onError(path, (error as Error).message)
-        }
+    for (const name of names) {
+      const path = join(this.folder, name)
+      try {
+        const record: TorrentRecord = { ...RECORD_DEFAULTS, ...parseRecord(readFileSync(path, 'utf8')) }
+        if (`${record.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
+        found.push(record)
+      } catch (error) {
+        onError(path, (error as Error).message)
       }
     }
-    await Promise.all(Array.from({ length: CONCURRENT_READS }, read))
     return found.sort((a, b) => a.addedAt - b.addedAt || (a.infoHash < b.infoHash ? -1 : 1))
   }
 

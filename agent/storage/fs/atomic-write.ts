@@ -1,7 +1,7 @@
 // Replaces small files atomically, so that a crash or power failure leaves either the old or the new
 // contents.
 
-import { open, rename } from 'node:fs/promises'
+import { open, rename, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 
 /** Owner-only permissions for the agent's state files, which contain keys and the user's torrent list. */
@@ -13,13 +13,7 @@ const OWNER_ONLY_FILE_MODE = 0o600
  */
 export async function replaceFileAtomically(path: string, bytes: string | Uint8Array): Promise<void> {
   const part = `${path}.part`
-  const file = await open(part, 'w', OWNER_ONLY_FILE_MODE)
-  try {
-    await file.writeFile(bytes)
-    await file.sync()
-  } finally {
-    await file.close()
-  }
+  await writeFile(part, bytes, { mode: OWNER_ONLY_FILE_MODE, flush: true })
   await rename(part, path)
   await fsyncDirectory(dirname(path))
 }

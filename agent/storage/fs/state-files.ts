@@ -1,6 +1,7 @@
 // Helpers for the agent's small state files, which are written atomically, and for creating directories.
 
-import { mkdir, readFile, rm } from 'node:fs/promises'
+import { readFileSync } from 'node:fs'
+import { mkdir, rm } from 'node:fs/promises'
 import { replaceFileAtomically } from './atomic-write.ts'
 
 /** Owner-only access, for the agent's private directories. */
@@ -31,10 +32,13 @@ export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promi
   return write
 }
 
-/** Returns a file's contents, or null if it does not exist. */
+/**
+ * Returns a file's contents, or null if it does not exist. The read is synchronous: a restart reads several
+ * small files per torrent, and the thread pool would multiply their cost.
+ */
 export async function readFileIfExists(path: string): Promise<Buffer | null> {
   try {
-    return await readFile(path)
+    return readFileSync(path)
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null
     throw error

@@ -5,13 +5,14 @@
 // change. Appends are synced in the background, so a power failure can lose the last second of changes. A
 // lost record only makes the agent treat a file that it created as the user's.
 
-import { appendFile, open, readFile, rm } from 'node:fs/promises'
+import { appendFile, open, rm } from 'node:fs/promises'
 import { isAbsolute, join, sep } from 'node:path'
 import * as v from 'valibot'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { replaceFileAtomically } from '../fs/atomic-write.ts'
 import type { FileStatSnapshot } from '../fs/file-state.ts'
 import { ignoreDiskFull } from '../fs/free-space.ts'
+import { readFileIfExists } from '../fs/state-files.ts'
 
 /**
  * | role      | the file                                                    | written | `remove --data` |
@@ -164,10 +165,7 @@ export class OwnershipLedger {
    */
   async load(): Promise<void> {
     if (this.path === null) return
-    const text = await readFile(this.path, 'utf8').catch((error: NodeJS.ErrnoException) => {
-      if (error.code !== 'ENOENT') throw error
-      return ''
-    })
+    const text = String((await readFileIfExists(this.path)) ?? '')
     const [first = '', ...rest] = text.split('\n')
     const snapshot = parseJsonLine(LedgerSnapshot, first)
     if (snapshot?.files.length !== this.partsFileIndex + 1) return

@@ -209,6 +209,8 @@ async function markTakenPathsAsConflicts(
   inspection: FileInspectionResult,
 ): Promise<FileInspectionResult> {
   const { root, files } = ledger
+  // The last file is the parts file.
+  if (!inspection.verdicts.slice(0, -1).includes('absent')) return inspection
   const reserved = await disk.registry.pathsReservedByOthers(ledger, root, firstPathComponent(files[0]!.path))
   const paths = new TorrentPathManager(ledger, disk.registry)
   const topExists = await hasTopLevelName(
