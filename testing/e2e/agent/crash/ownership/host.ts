@@ -16,6 +16,7 @@ const SEQUENCES_PER_CONNECTION = 50
 const LIST_MS_PER_SEQUENCE = 1
 /** Lets the sequences change files while no agent runs. */
 const DOWNTIME_MS = 50
+const STREAM_TIMEOUT_MS = 3000
 /** How long a command, a check or a download may take. */
 export const TIMEOUT_MS = 90_000
 
@@ -43,6 +44,7 @@ export class Host {
   private readonly connections: number
   private readonly listIntervalMs: number
   private program!: Program
+  private controlPort = 0
   private remotes: AgentClient[] = []
   private started: Promise<void>
   /** Set once the current process is told to end. Resolves when it has exited. */
@@ -66,6 +68,7 @@ export class Host {
       env: { NODE_COMPILE_CACHE: COMPILE_CACHE, ...environmentWithoutSkepVariables() },
     })
     this.program = program
+    this.controlPort = controlPort
     const connect = (): Promise<AgentClient> => AgentClient.connect('127.0.0.1', controlPort, data)
     this.remotes = [client, ...(await Promise.all(Array.from({ length: this.connections - 1 }, connect)))]
     this.exited = null
@@ -105,6 +108,20 @@ export class Host {
     } finally {
       clearTimeout(timer)
     }
+  }
+
+  /** Streams a file. Returns the bytes that arrive before the stream ends, fails or stalls. */
+  async stream(seed: number, torrent: string, file: number): Promise<Buffer> {
+    const { path } = await this.request(seed, { command: 'media', torrent, file })
+    const chunks: Uint8Array[] = []
+    try {
+      const signal = AbortSignal.timeout(STREAM_TIMEOUT_MS)
+      const response = await fetch(`http://127.0.0.1:${this.controlPort}${path}`, { signal })
+      for await (const chunk of response.body!) if (response.ok) chunks.push(chunk)
+    } catch {
+      // The agent ends a stream when a piece fails its hash check.
+    }
+    return Buffer.concat(chunks)
   }
 
   /** Returns a sequence's torrents, from a `list` that is sent after this call and shared by all callers. */

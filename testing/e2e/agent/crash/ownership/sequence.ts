@@ -1,11 +1,12 @@
 // One random sequence of commands and file changes, in directories of its own. It checks that:
 //
 // 1. No byte that the user wrote is changed or lost, and nothing is written outside the allowed directories.
-// 2. A torrent that stays `seeding` has exactly its bytes and lengths on disk.
+//    The exceptions are a repair, `remove --adopted`, and the torrent's data in place of a recorded download.
+// 2. A torrent streams only its own bytes. If it stays `seeding` after that, it has exactly those on disk.
 // 3. Every download finishes, and `remove --data` deletes what the agent downloaded.
 
 import * as fs from 'node:fs'
-import { basename, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import {
   PIECE_BYTES,
   pieceHashes,
@@ -17,7 +18,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Bencode, decode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Directories, type Host, Interrupted, Rejected, TIMEOUT_MS } from './host.ts'
-import { lstat, UserFiles } from './user-files.ts'
+import { fills, lstat, UserFiles } from './user-files.ts'
 
 export const STEPS = 12
 
@@ -26,10 +27,12 @@ const PATHS = [...NAMES, 'film.mkv', 'album/film.mkv', 'album/info.nfo', 'album/
 
 /** Relative frequencies. Each sequence also disables some kinds at random (swarm testing). */
 const COMMANDS = { add: 6, download: 4, finish: 4, publish: 2, pause: 1, resume: 2, move: 4, rename: 2 }
-const MORE_COMMANDS = { verify: 1, skip: 1, remove: 1, 'remove --data': 3, 'remove --adopted': 1 }
+const MORE_COMMANDS = { verify: 1, skip: 1, remove: 1, 'remove --data': 3, 'remove --adopted': 2 }
+const CHOICES = { repair: 2, 'keep both': 1, stream: 2 }
 const CHANGES = { create: 4, edit: 2, append: 1, replace: 2, delete: 1, 'hard link': 1, symlink: 2 }
-type Change = keyof typeof CHANGES
-type Command = keyof typeof COMMANDS | keyof typeof MORE_COMMANDS
+const METADATA_CHANGES = { touch: 1, chmod: 1, 'rsync -a': 1 }
+type Change = keyof typeof CHANGES | keyof typeof METADATA_CHANGES
+type Command = keyof typeof COMMANDS | keyof typeof MORE_COMMANDS | keyof typeof CHOICES
 
 export type Context = {
   readonly host: Host
@@ -94,6 +97,10 @@ export class Sequence {
   private mayLeaveFiles = false
   /** The contents of the files that may share a piece with a file that the user has edited. */
   private readonly neighborsOfEdits: Buffer[] = []
+  /** The contents of the downloads that the user has deleted or replaced. */
+  private readonly lostDownloads: Buffer[] = []
+  /** The user edited a file of a running agent, which may read from it until its next scan. */
+  private hasLiveEdit = false
 
   constructor(seed: number, context: Context) {
     this.seed = seed
@@ -126,7 +133,10 @@ export class Sequence {
       (Object.keys(weights) as K[])
         .filter((kind) => kind === 'add' || kind === 'create' || random.chance(0.75))
         .flatMap((kind) => Array<K>(weights[kind]).fill(kind))
-    const [commands, changes] = [weighted({ ...COMMANDS, ...MORE_COMMANDS }), weighted(CHANGES)]
+    const [commands, changes] = [
+      weighted({ ...COMMANDS, ...MORE_COMMANDS, ...CHOICES }),
+      weighted({ ...CHANGES, ...METADATA_CHANGES }),
+    ]
     const changeRate = random.pick([0, 0.2, 0.4])
     for (let i = random.below(4); i > 0; i--) this.create()
     for (let step = 0; step < STEPS; step++) {
@@ -156,6 +166,7 @@ export class Sequence {
       const fault = finished.includes(torrent) && !this.disturbed && (await this.inspect(torrent))
       if (fault) throw new Error(`${this.label(torrent)} lost its data: ${fault}`)
       this.trace.push(`remove --data ${this.label(torrent)}`)
+      await this.releaseReplacedDownloads(torrent)
       const removed = await this.request({ command: 'remove', torrents: [torrent], data: true })
       this.trace.push(`  ${JSON.stringify(removed)}`)
     }
@@ -254,6 +265,11 @@ export class Sequence {
       case 'resume':
       case 'verify':
         return this.request({ command: kind, torrents: [torrent] })
+      case 'repair':
+      case 'keep both':
+        return this.resolveConflict(torrent, kind)
+      case 'stream':
+        return this.stream(torrent)
       case 'skip':
         if (this.skipped.has(torrent)) return
         this.skipped.set(torrent, file)
@@ -315,15 +331,70 @@ export class Sequence {
     for (const { data } of files ?? []) this.user.release(data, this.roots[2])
     if (kind === 'remove') this.mayLeaveFiles = true
     const data = kind !== 'remove'
+    if (data) await this.releaseReplacedDownloads(torrent)
     const removed = await this.request({
       command: 'remove',
       torrents: [torrent],
       data,
-      ...(files && { adopted: true }),
+      adopted: kind === 'remove --adopted',
     })
     if (data) this.trace.push(`  ${JSON.stringify(removed)}`)
     this.torrents = this.torrents.filter((other) => other !== torrent)
     if (this.moving.has(torrent)) this.moving.set(torrent, 'done')
+  }
+
+  /** A copy of the torrent's data that takes the place of a recorded download counts as that download. */
+  private async releaseReplacedDownloads(torrent: string): Promise<void> {
+    const files = this.known(torrent)?.files
+    if (files === undefined || this.lostDownloads.length === 0) return
+    await this.check()
+    for (const [i, path] of (await this.pathsOf(torrent)).entries())
+      if (this.lostDownloads.some((lost) => fills(lost, files[i]!.data)))
+        this.user.releaseAt(path, files[i]!.data)
+  }
+
+  /** Returns the paths that the agent reports, with links in their directories resolved. */
+  private async pathsOf(torrent: string): Promise<string[]> {
+    const row = (await this.context.host.torrents(this.seed)).find(({ infoHash }) => infoHash === torrent)
+    if (row === undefined) return []
+    const { files, info } = await this.request({ command: 'show', torrent, parts: ['files', 'info'] })
+    return files!.map(({ path, savedAs }) => {
+      const full = join(row.folder, savedAs ?? info!.pathPrefix + path)
+      return fs.existsSync(dirname(full)) ? join(fs.realpathSync.native(dirname(full)), basename(full)) : full
+    })
+  }
+
+  /** Makes the user's choice for a torrent that waits for one. */
+  private async resolveConflict(torrent: string, choice: 'repair' | 'keep both'): Promise<void> {
+    await this.check()
+    if (!(await this.idle()).some(({ infoHash, hasConflict }) => infoHash === torrent && hasConflict)) return
+    this.trace.push(`  conflict: ${choice}`)
+    this.context.count(`conflict: ${choice}`)
+    // A repaired file of the user's stays the user's.
+    this.mayLeaveFiles ||= choice === 'repair'
+    for (const path of choice === 'repair' ? await this.pathsOf(torrent) : [])
+      if (!path.startsWith(this.roots[2])) this.user.allowRepair(path)
+    await this.request({
+      command: 'verify',
+      torrents: [torrent],
+      [choice === 'repair' ? 'overwrite' : 'keepBoth']: true,
+    })
+    await this.check()
+  }
+
+  /** Reads all files of a seeding torrent through the agent, which makes it verify the doubted pieces. */
+  private async stream(torrent: string): Promise<void> {
+    if (!(await this.idle()).some(({ infoHash, state }) => infoHash === torrent && state === 'seeding'))
+      return
+    const { files } = await this.request({ command: 'show', torrent, parts: ['files'] })
+    for (const { file, path } of files!) {
+      const found = await this.context.host.stream(this.seed, torrent, file)
+      const data = this.known(torrent)?.files[file]?.data
+      if (data === undefined || this.hasLiveEdit) continue
+      if (!found.equals(data.subarray(0, found.length)))
+        throw new Error(`${this.label(torrent)} streamed other content as ${path}`)
+      this.context.count(found.length === data.length ? 'checked a streamed file' : 'stream ended early')
+    }
   }
 
   private async connect(torrent: string, pieces?: number): Promise<void> {
@@ -353,7 +424,14 @@ export class Sequence {
         if (wrong === null) return true
         fault = `seeding, but ${wrong}`
         if (!this.disturbed) break
-      } else if (row.state === 'failed' || row.problem !== null) {
+        await this.stream(torrent).catch(ignore(Rejected))
+      } else if (
+        row.hasConflict &&
+        this.isUsable(row.folder) &&
+        !/^(cannot move|files are missing)/.test(row.problem!)
+      )
+        await this.resolveConflict(torrent, this.random.pick(['repair', 'keep both'] as const))
+      else if (row.state === 'failed' || row.problem !== null) {
         const published = this.known(torrent) === undefined
         if ((published && this.disturbed) || !this.isUsable(row.folder)) {
           this.context.count(published ? 'published data changed' : 'directory unusable')
@@ -435,6 +513,12 @@ export class Sequence {
     if (kind === 'hard link' || kind === 'symlink') return this.link(kind, file)
     if (kind === 'edit' || kind === 'append') return this.write(kind, file)
     this.note(kind, file)
+    if (kind === 'chmod') return fs.chmodSync(file, 0o640)
+    // Like an edit, a new mtime hides whether the agent or the user wrote last.
+    if (kind === 'touch')
+      return this.isStable(file) ? fs.utimesSync(file, 1, random.between(2, 1e9)) : undefined
+    if (kind === 'rsync -a') return this.isStable(file) ? user.copyInPlace(file) : undefined
+    if (user.at(file) === undefined) this.lostDownloads.push(fs.readFileSync(file))
     const data =
       random.chance(0.5) && this.isStable(file) ? fs.readFileSync(file) : Buffer.from(random.bytes(1000))
     if (kind === 'delete') user.delete(file)
@@ -531,6 +615,8 @@ export class Sequence {
       if (contents.some(({ length }) => length === size))
         this.neighborsOfEdits.push(...contents.filter(({ length }) => length !== size))
     }
+    this.hasLiveEdit ||= torrents.length === 0 && !this.context.host.down
+    if (this.user.at(file) === undefined) this.lostDownloads.push(fs.readFileSync(file))
     this.user.write(file, Buffer.from(this.random.bytes(6).toHex()), position)
     if (torrents.length === 0) return
     this.trace.push('resume all')

@@ -14,7 +14,7 @@ type UserFile = {
 }
 
 /** Returns whether `found` has every byte of `data` that is not zero. */
-const fills = (data: Buffer, found: Buffer): boolean =>
+export const fills = (data: Buffer, found: Buffer): boolean =>
   found.length >= data.length && data.every((byte, i) => byte === 0 || byte === found[i])
 
 const holds = ({ data, partial }: UserFile, found: Buffer | null): boolean =>
@@ -124,6 +124,25 @@ export class UserFiles {
   /** Allows the agent to delete the user's copies of `data`, complete or partial, except below `outside`. */
   release(data: Buffer, outside: string): void {
     this.files = this.files.filter((file) => !holds(file, data) || file.paths[0]!.startsWith(outside))
+  }
+
+  /** Allows the agent to delete the file at `path` if it is a complete or partial copy of `data`. */
+  releaseAt(path: string, data: Buffer): void {
+    this.files = this.files.filter((file) => !file.paths.includes(path) || !holds(file, data))
+  }
+
+  /** Allows the agent to overwrite the regular file at `path`, under all of its names. */
+  allowRepair(path: string): void {
+    if (!lstat(path)?.isFile()) return
+    this.files = this.files.filter(({ paths }) => !paths.some((link) => inode(link) === inode(path)))
+  }
+
+  /** Replaces a file with a copy that has the same bytes and mtime, as `rsync -a` to a new disk does. */
+  copyInPlace(path: string): void {
+    fs.cpSync(path, `${path}.new`, { preserveTimestamps: true })
+    fs.renameSync(`${path}.new`, path)
+    const file = this.at(path)
+    if (file !== undefined) file.identities = file.paths.map(identity)
   }
 
   /** Returns whether the file at `path` has content that the user ever wrote. */
