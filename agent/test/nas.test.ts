@@ -1,0 +1,5 @@
+// Runs the cases of a library on a NAS on the local file system.
+
+import { testNasCases } from './nas.case.ts'
+
+testNasCases()
