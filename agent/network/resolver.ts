@@ -1,7 +1,7 @@
 // A cache around `Network.lookup`. Only two lookups run concurrently, because with the system resolver each
 // blocks a thread of the libuv pool that disk I/O also uses.
 
-import { limitConcurrency } from './concurrency.ts'
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 
 /**
  * Cache lifetime of a DNS result. The system resolver does not report TTLs, and real ones are rarely shorter.

@@ -1,5 +1,6 @@
 // The type of the services that all torrents in a session share.
 
+import type { ConcurrencyLimit } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { DatasetAccess } from '../discovery/dataset-access.ts'
 import type { Dht } from '../discovery/dht/dht.ts'
@@ -9,7 +10,6 @@ import type { TrackerRequestSigner } from '../discovery/trackers/signer.ts'
 import type { TrackerClient } from '../discovery/trackers/trackers.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
 import type { AddressPolicy } from '../network/address-policy.ts'
-import type { ConcurrencyLimit } from '../network/concurrency.ts'
 import type { Network } from '../network/network.ts'
 import type { PortMapper } from '../network/port-mapping/port-mapper.ts'
 import type { Hooks } from './hooks.ts'

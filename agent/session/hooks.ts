@@ -4,10 +4,10 @@
 
 import { spawn } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { newAddressPolicy } from '../network/address-policy.ts'
-import { limitConcurrency } from '../network/concurrency.ts'
 import { fetchWithLimits } from '../network/fetch.ts'
 import type { Network } from '../network/network.ts'
 import type { EventLog } from './state/event-log.ts'

@@ -1,8 +1,8 @@
 // The commands that change the categories and trackers of torrents.
 
 import { join } from 'node:path'
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import type { Command, KeptFile, KeptFiles, PasskeyReplaced, TrackerList } from '@skep/wire/agent/control.ts'
-import { limitConcurrency } from '../network/concurrency.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { SessionContext } from './context.ts'
 import {

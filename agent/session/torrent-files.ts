@@ -2,7 +2,7 @@
 // deletes files while the torrent is closed. The ownership rules are in agent/storage/ownership/.
 
 import { writeFile } from 'node:fs/promises'
-import { basename, join, sep } from 'node:path'
+import { join, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
 import type { Command, KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
@@ -25,7 +25,12 @@ import type { SharedDiskResources } from '../storage/io/disk.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
 import { decodeResumeData, encodeResumeData } from '../storage/io/resume.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
-import { moveFiles, renameTorrentFile, validatedPathForNewName } from '../storage/ownership/move.ts'
+import {
+  moveFiles,
+  removeNameSuffixes,
+  renameTorrentFile,
+  validatedPathForNewName,
+} from '../storage/ownership/move.ts'
 import { hasTopLevelName, preferredFilePaths } from '../storage/ownership/place.ts'
 import { deleteFiles, type FileDeletionResult } from '../storage/ownership/remove.ts'
 import {
@@ -253,16 +258,12 @@ export class TorrentFiles {
     onConflict: (message: string) => void,
   ): Promise<number[]> {
     const { filesWithSuffix, files: priorities } = this.owner.record
-    for (const file of filesWithSuffix) {
-      const name = /^(.+)\.(part|!qB)$/.exec(basename(this.ledger.files[file]!.path))?.[1]
-      if (name === undefined || priorities[file] === 'skip') continue
-      try {
-        await renameTorrentFile(await this.loadTorrentData(operation), file, name)
-      } catch (error) {
+    const wanted = filesWithSuffix.filter((file) => priorities[file] !== 'skip')
+    if (wanted.length > 0)
+      await removeNameSuffixes(await this.loadTorrentData(operation), wanted, onConflict).catch((error) => {
         operation.signal?.throwIfAborted()
-        onConflict(`${this.ledger.pathOf(file)} keeps its name: ${(error as Error).message}`)
-      }
-    }
+        onConflict(`some files keep their suffix: ${error.message}`)
+      })
     return filesWithSuffix.filter((file) => priorities[file] === 'skip')
   }
 

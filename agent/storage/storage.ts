@@ -2,11 +2,11 @@
 // written piece by piece. Only verified pieces are served to peers. If the disk is full or missing, the
 // download pauses until a retry succeeds.
 
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { unpaddedPieceBytes } from '../../lib/wire/bittorrent/contents.ts'
 import { LEAF_BYTES } from '../../lib/wire/bittorrent/merkle.ts'
 import { countSetBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
 import { describeDiskError } from './fs/free-space.ts'
-import { sleepUnlessAborted } from './fs/sleep.ts'
 import { FileChangedError } from './guard/errors.ts'
 import type { PieceVerifier } from './io/digest.ts'
 import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
@@ -412,12 +412,10 @@ export class TorrentStore implements MemoryConsumer {
     const state = this.doubts.addTo({ have, partial, fileStats, skippedFiles, unverifiedFiles })
     const written = [...fileSet.recentlyWrittenFiles]
     fileSet.recentlyWrittenFiles.clear()
-    try {
-      for (const file of written) await fileSet.fsyncFile(file)
-    } catch (error) {
+    await fileSet.syncFiles(written).catch((error) => {
       for (const file of written) fileSet.recentlyWrittenFiles.add(file)
       throw error
-    }
+    })
     if (fileSet.recentlyWrittenFiles.size > 0) this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
     await fileGuard.ledger.writeAndFsyncChanges()
     await this.resumeWriter(state)

@@ -34,6 +34,15 @@ export const singleFileTorrent = (name = 'film.mkv'): TestTorrent => testTorrent
 export const twoFileTorrent = (): TestTorrent =>
   testTorrent('album', { 'one.flac': randomBytes(40_000), 'cd2/two.flac': randomBytes(50_000) })
 
+/** Returns a torrent of `count` files with 1,000 random bytes each, in directories of 100 files. */
+export function manyFilesTorrent(count: number, pieceBytes = PIECE_BYTES): TestTorrent {
+  const files = Array.from({ length: count }, (_, i) => [
+    `${Math.floor(i / 100)}/${i}.bin`,
+    randomBytes(1000),
+  ])
+  return testTorrent('many', Object.fromEntries(files), '', pieceBytes)
+}
+
 /** Returns a torrent with the same files and another info-hash. */
 export function makeCrossSeedTorrent({ name, files, data }: TestTorrent): TestTorrent {
   const entries = files.map((file) => [file.path.slice(name.length + 1), file.data])

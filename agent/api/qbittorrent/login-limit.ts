@@ -2,8 +2,8 @@
 // guesses need not wait for the response to a wrong guess.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { type ConcurrencyLimit, limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
-import { type ConcurrencyLimit, limitConcurrency } from '../../network/concurrency.ts'
 import type { Principal } from '../auth/devices.ts'
 import { ApiError } from './form.ts'
 

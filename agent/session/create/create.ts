@@ -163,7 +163,7 @@ async function hashAllPieces(
   }))
   const knownStats = await statRegularFiles(files.map((_, file) => ledger.pathOf(file)))
   const guard = new FileGuard(ledger, { registry: new LedgerRegistry(), fileHandles }, '', knownStats)
-  const fileSet = new TorrentFileSet(layout, { fileHandles, preallocate: null }, guard)
+  const fileSet = new TorrentFileSet(layout, { fileHandles, hashPool, preallocate: null }, guard)
   let [done, reported] = [0, 0]
   let unread = -1
   await hashPieces({

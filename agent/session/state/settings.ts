@@ -3,11 +3,11 @@
 
 import { join, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { Category, Settings } from '@skep/wire/agent/control.ts'
 import { categoryNameSchema, settingsFields } from '@skep/wire/agent/control-fields.ts'
 import * as v from 'valibot'
-import { limitConcurrency } from '../../network/concurrency.ts'
 import { readFileIfExists } from '../../storage/fs/state-files.ts'
 import type { AllowedPaths } from './allowed-paths.ts'
 import { CommandError } from './command-error.ts'

@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import type { ContentLayout, FilePriority } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
@@ -226,8 +227,7 @@ const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
 
 export class TorrentRecordStore {
   private readonly folder: string
-  /** The most recently queued write of each torrent's record, by info-hash. */
-  private readonly lastWrites = new Map<string, Promise<void>>()
+  private readonly writesByInfoHash = new TaskQueues<string>()
   private readonly unsavedRecords = new Map<string, TorrentRecord>()
 
   constructor(dataDir: string) {
@@ -268,27 +268,14 @@ export class TorrentRecordStore {
   save(record: TorrentRecord): Promise<void> {
     const { infoHash } = record
     this.unsavedRecords.set(infoHash, record)
-    const writing = this.lastWrites.get(infoHash) ?? Promise.resolve()
-    const write: Promise<void> = writing
-      .catch(() => {})
-      .then(async () => {
-        const last = this.unsavedRecords.get(infoHash)
-        if (last === undefined) return
-        this.unsavedRecords.delete(infoHash)
-        await writeStateFile(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
-          // This write also carried the changes of later `save` calls. Queue the record again, so that those
-          // calls retry the write instead of reporting success.
-          if (this.lastWrites.get(infoHash) !== write && !this.unsavedRecords.has(infoHash))
-            this.unsavedRecords.set(infoHash, last)
-          throw error
-        })
-      })
-    this.lastWrites.set(infoHash, write)
-    const done = (): void => {
-      if (this.lastWrites.get(infoHash) === write) this.lastWrites.delete(infoHash)
-    }
-    write.then(done, done)
-    return write
+    return this.writesByInfoHash.run(infoHash, async () => {
+      const last = this.unsavedRecords.get(infoHash)
+      if (last === undefined) return
+      // After an error the record stays unsaved, so that later calls retry the write instead of reporting
+      // success.
+      await writeStateFile(join(this.folder, `${infoHash}.json`), JSON.stringify(last))
+      if (this.unsavedRecords.get(infoHash) === last) this.unsavedRecords.delete(infoHash)
+    })
   }
 
   /** Saves the times of all torrents in one file, so that idle torrents need not rewrite their records. */
@@ -329,7 +316,7 @@ export class TorrentRecordStore {
 
   async deleteTorrentState(infoHash: string): Promise<void> {
     this.unsavedRecords.delete(infoHash)
-    await this.lastWrites.get(infoHash)?.catch(() => {})
+    await this.writesByInfoHash.pending.get(infoHash)
     // Delete the JSON record first. Without it, the torrent's .torrent and resume files are ignored at
     // startup.
     await removeFile(join(this.folder, `${infoHash}.json`))

@@ -22,13 +22,6 @@ export async function replaceFileAtomically(path: string, bytes: string | Uint8A
  * Syncs a directory so that its new entries survive a power failure. Does nothing where this is unsupported.
  */
 export async function fsyncDirectory(path: string): Promise<void> {
-  const folder = await open(path, 'r').catch(() => null)
-  if (folder === null) return
-  try {
-    await folder.sync()
-  } catch {
-    // Ignore the error: some file systems cannot fsync a directory.
-  } finally {
-    await folder.close()
-  }
+  await using folder = await open(path, 'r').catch(() => null)
+  await folder?.sync().catch(() => {})
 }

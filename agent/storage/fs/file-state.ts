@@ -2,6 +2,7 @@
 
 import type { BigIntStats } from 'node:fs'
 import { lstat, stat } from 'node:fs/promises'
+import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 
 /** The part of a file's metadata that the resume data stores to detect changes. */
 export type FileStatSnapshot = {
@@ -52,19 +53,9 @@ export async function statRegularFile(path: string): Promise<FileState | null> {
   }
 }
 
-/** Maximum number of concurrent `stat` calls when the metadata of many files is read. */
-const CONCURRENT_STATS = 16
-
 /** Returns the metadata of the regular file at each path, or null if the path is null or has no such file. */
-export async function statRegularFiles(paths: readonly (string | null)[]): Promise<(FileState | null)[]> {
-  const states: (FileState | null)[] = paths.map(() => null)
-  const queue = paths.entries()
-  const work = async (): Promise<void> => {
-    for (const [i, path] of queue) if (path !== null) states[i] = await statRegularFile(path)
-  }
-  await Promise.all(Array.from({ length: CONCURRENT_STATS }, work))
-  return states
-}
+export const statRegularFiles = (paths: readonly (string | null)[]): Promise<(FileState | null)[]> =>
+  mapConcurrently(paths, (path) => (path === null ? null : statRegularFile(path)))
 
 /** True if a directory entry exists at `path`, even if it is a directory or a dangling symbolic link. */
 export const exists = (path: string): Promise<boolean> =>

@@ -9,6 +9,8 @@ const MIN_REFRESH_INTERVAL_MS = 2000
  * Free space is rounded down to a multiple of this, so that small writes do not change the reported value.
  */
 const ROUNDING_STEP_BYTES = 1024 * 1024
+/** The unit of `st_blocks` (stat(2)). */
+export const STAT_BLOCK_BYTES = 512
 
 export class FreeSpaceMonitor {
   private folder: string
@@ -47,12 +49,18 @@ export class FreeSpaceMonitor {
   }
 }
 
+/** Returns the free space, or infinity on a file system that reports a total size of 0. */
+export async function freeBytesIn(directory: string): Promise<number> {
+  const { bavail, bsize, blocks } = await statfs(directory)
+  return blocks > 0 ? bavail * bsize : Infinity
+}
+
 /** Rejects with `ENOSPC` if the file system of `directory` has less than `neededBytes` of free space. */
 export async function requireFreeSpace(directory: string, neededBytes: number): Promise<void> {
-  const { bavail, bsize } = await statfs(directory)
-  if (bavail * bsize < neededBytes)
+  const freeBytes = await freeBytesIn(directory)
+  if (freeBytes < neededBytes)
     throw Object.assign(
-      new Error(`the disk is full: ${neededBytes} bytes are needed, but only ${bavail * bsize} are free`),
+      new Error(`the disk is full: ${neededBytes} bytes are needed, but only ${freeBytes} are free`),
       { code: 'ENOSPC', syscall: 'statfs' },
     )
 }

@@ -72,8 +72,11 @@ export class FileHandleCache {
     if (entry !== undefined) await this.evictEntry(entry)
   }
 
-  async close(): Promise<void> {
-    await Promise.all([...this.cachedFiles.values()].map((entry) => this.evictEntry(entry)))
+  /** Closes the files whose keys start with `prefix`. */
+  async close(prefix = ''): Promise<void> {
+    await Promise.all(
+      [...this.cachedFiles.keys()].map((key) => key.startsWith(prefix) && this.evictByKey(key)),
+    )
   }
 
   private findCached(key: string, writable: boolean): CachedFile | undefined {

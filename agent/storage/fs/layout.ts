@@ -64,45 +64,31 @@ export class FileLayout {
     )
   }
 
-  /** Returns the first and last piece that overlap a file, or null for an empty file or a pad file. */
-  pieceRangeOfFile(file: number): { first: number; last: number } | null {
+  /** Yields the pieces that overlap a file. An empty file and a pad file have none. */
+  *piecesOfFile(file: number): Generator<number> {
     const { lengthBytes, offsetBytes, padding } = this.contents.files[file]!
     const { pieceLengthBytes } = this.contents
-    if (lengthBytes === 0 || padding) return null
-    return {
-      first: Math.floor(offsetBytes / pieceLengthBytes),
-      last: Math.floor((offsetBytes + lengthBytes - 1) / pieceLengthBytes),
-    }
+    if (lengthBytes === 0 || padding) return
+    const end = (offsetBytes + lengthBytes) / pieceLengthBytes
+    for (let piece = Math.floor(offsetBytes / pieceLengthBytes); piece < end; piece++) yield piece
   }
 
   /** True if the bitfield `have` has every piece that overlaps a file. */
   hasAllPiecesOfFile(file: number, have: Uint8Array): boolean {
-    const { first, last } = this.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
-    for (let piece = first; piece <= last; piece++) if (!hasBit(have, piece)) return false
-    return true
+    return this.piecesOfFile(file).every((piece) => hasBit(have, piece))
   }
 
   /** True if the bitfield `have` has a piece that overlaps a file. */
   hasAnyPieceOfFile(file: number, have: Uint8Array): boolean {
-    const { first, last } = this.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
-    for (let piece = first; piece <= last; piece++) if (hasBit(have, piece)) return true
-    return false
+    return this.piecesOfFile(file).some((piece) => hasBit(have, piece))
   }
 
   /** Returns the pieces that consist only of padding (BEP 47). */
   paddingOnlyPieces(): number[] {
-    const found: number[] = []
-    let next = 0
-    const upTo = (end: number): void => {
-      for (; next < end; next++) found.push(next)
-    }
-    for (const file of this.dataFileIndexes) {
-      const { first, last } = this.pieceRangeOfFile(file)!
-      upTo(first)
-      next = Math.max(next, last + 1)
-    }
-    upTo(this.contents.piecesCount)
-    return found
+    const { files, piecesCount } = this.contents
+    const hasData = new Uint8Array(piecesCount)
+    for (const file of files.keys()) for (const piece of this.piecesOfFile(file)) hasData[piece] = 1
+    return [...hasData.keys().filter((piece) => !hasData[piece])]
   }
 
   /**

@@ -2,15 +2,13 @@
 // agent's only use of koffi, which is loaded on demand.
 
 import { createRequire } from 'node:module'
+import { promisify } from 'node:util'
 
 export type FfiLibrary = {
-  /**
-   * Binds a function by its C declaration. Its `async` method runs on the thread pool. Throws if the symbol
-   * does not exist.
-   */
+  /** Binds a function by its C declaration. Throws if the symbol does not exist. */
   bindCFunction(declaration: string): {
     (...numbers: number[]): number
-    async(...args: [...number[], (error: Error | null, result: number) => void]): void
+    inThreadPool(...numbers: number[]): Promise<number>
   }
   /** Returns the memory address of `bytes`. It is below 2^53 on all supported platforms. */
   addressOf(bytes: ArrayBufferView): number
@@ -23,7 +21,10 @@ export function loadFfiLibrary(): FfiLibrary | null {
     const koffi = createRequire(import.meta.url)('koffi')
     const processLibrary = koffi.load(null)
     return {
-      bindCFunction: (declaration) => processLibrary.func(declaration),
+      bindCFunction(declaration) {
+        const call = processLibrary.func(declaration)
+        return Object.assign(call, { inThreadPool: promisify(call.async) })
+      },
       addressOf: (bytes) => Number(koffi.address(bytes)),
     }
   } catch {

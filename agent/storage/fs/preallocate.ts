@@ -2,14 +2,13 @@
 // keeps other programs from using up the space. Free space is checked first, so a file that cannot fit does
 // not fill the disk.
 
-import { type FileHandle, statfs } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { getSystemErrorName } from 'node:util'
 import { errnoError } from './file-state.ts'
+import { freeBytesIn, STAT_BLOCK_BYTES } from './free-space.ts'
 import { loadFfiLibrary } from './native.ts'
 
-/** The unit of `st_blocks` (stat(2)). */
-const STAT_BLOCK_BYTES = 512
 /** Error codes of file systems that do not support preallocation. Their files stay sparse. */
 const NO_FALLOCATE_ERROR_CODES = ['ENOTSUP', 'EINVAL']
 
@@ -24,16 +23,12 @@ export function createPreallocator(): Preallocate | null {
   const fallocate = loadFfiLibrary()?.bindCFunction('int posix_fallocate(int, int64_t, int64_t)')
   if (fallocate === undefined) return null
   return async (file, path, lengthBytes) => {
-    const [has, disk] = await Promise.all([file.stat(), statfs(dirname(path))])
-    const neededBytes = lengthBytes - has.blocks * STAT_BLOCK_BYTES
-    // Skip the free space check on file systems that report a total size of 0.
-    if (disk.blocks > 0 && neededBytes > disk.bavail * disk.bsize)
+    const neededBytes = lengthBytes - (await file.stat()).blocks * STAT_BLOCK_BYTES
+    if (neededBytes > (await freeBytesIn(dirname(path))))
       throw new Error(
         `${path} needs ${neededBytes} more bytes of disk space; free some space to continue, or skip the file`,
       )
-    const errno = await new Promise<number>((resolve, reject) =>
-      fallocate.async(file.fd, 0, lengthBytes, (error, result) => (error ? reject(error) : resolve(result))),
-    )
+    const errno = await fallocate.inThreadPool(file.fd, 0, lengthBytes)
     if (errno === 0) return
     const code = getSystemErrorName(-errno)
     if (!NO_FALLOCATE_ERROR_CODES.includes(code))

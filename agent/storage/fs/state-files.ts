@@ -2,6 +2,7 @@
 
 import { readFileSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
+import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import { replaceFileAtomically } from './atomic-write.ts'
 
 /** Owner-only access, for the agent's private directories. */
@@ -17,20 +18,11 @@ export const makePrivateFolder = async (path: string): Promise<void> => {
   await mkdir(path, { recursive: true, mode: OWNER_ONLY_DIR_MODE })
 }
 
-/** The last pending write for each path. */
-const pendingWriteByPath = new Map<string, Promise<void>>()
+const writesByPath = new TaskQueues<string>()
 
 /** Replaces a file atomically and resolves once it is durable. Writes to the same path run in call order. */
-export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promise<void> {
-  const before = pendingWriteByPath.get(path) ?? Promise.resolve()
-  const write = before.catch(() => {}).then(() => replaceFileAtomically(path, bytes))
-  pendingWriteByPath.set(path, write)
-  const done = (): void => {
-    if (pendingWriteByPath.get(path) === write) pendingWriteByPath.delete(path)
-  }
-  write.then(done, done)
-  return write
-}
+export const writeFileAtomic = (path: string, bytes: string | Uint8Array): Promise<void> =>
+  writesByPath.run(path, () => replaceFileAtomically(path, bytes))
 
 /**
  * Returns a file's contents, or null if it does not exist. The read is synchronous: a restart reads several

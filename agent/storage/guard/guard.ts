@@ -1,8 +1,10 @@
 // Checks each access of a running torrent to its files. Downloaded data reaches a file only through
-// `FileGuard.write`, which never changes a byte that belongs to the user or to another torrent.
+// the `FileGuard`, which never changes a byte that belongs to the user or to another torrent.
 
 import { constants } from 'node:fs'
 import { type FileHandle, open } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryIdOf,
@@ -15,16 +17,15 @@ import {
   matchesStoredFileId,
   statRegularFile,
 } from '../fs/file-state.ts'
+import { CREATE_FLAGS, NONBLOCK, WRITE_FLAGS } from '../fs/file-tasks.ts'
 import type { FileHandleCache } from '../fs/handles.ts'
+import type { HashPool } from '../io/hashing/pool.ts'
 import { FileChangedError } from './errors.ts'
 import { isWritableRole, type OwnershipLedger } from './ledger.ts'
 import { deletePartsFile, TorrentPathManager } from './paths.ts'
 import type { LedgerRegistry } from './registry.ts'
 import { copyFile } from './transfer.ts'
 
-/** Keeps `open` from blocking if a FIFO has taken the place of a file. */
-const NONBLOCK = constants.O_NONBLOCK ?? 0
-const WRITE_FLAGS = constants.O_RDWR | NONBLOCK | (constants.O_NOFOLLOW ?? 0)
 /**
  * Writes to a file that are less than this time apart form one burst. The guard calls `stat` only before and
  * after each burst, which keeps fast downloads cheap.
@@ -41,6 +42,8 @@ export type GuardedWrite = {
   fileAlreadyHasBytes(file: FileHandle): Promise<boolean>
   writeToFile(file: FileHandle): Promise<void>
 }
+
+type NewFileWrite = { readonly file: number; readonly at: number; readonly bytes: Uint8Array }
 
 let lastGuardId = 0
 
@@ -59,8 +62,8 @@ export class FileGuard {
   private readonly pathManager: TorrentPathManager
   private readonly guardId = ++lastGuardId
   private readonly copyAbortController = new AbortController()
-  /** The last queued operation of each file. The kernel serializes writes to one file anyway. */
-  private readonly operationQueues = new Map<number, Promise<void>>()
+  /** Orders the operations on each file. The kernel serializes writes to one file anyway. */
+  private readonly operationQueues = new TaskQueues<number>()
   private readonly burstTimers = new Map<number, NodeJS.Timeout>()
   private nextFileToScan = 0
 
@@ -105,7 +108,7 @@ export class FileGuard {
    * Throws `FileChangedError`, or the file system's error.
    */
   write(file: number, write: GuardedWrite): Promise<void> {
-    return this.enqueueFileOperation(file, async () => {
+    return this.operationQueues.run(file, async () => {
       if (!this.burstTimers.has(file) && !(await this.prepareWriteBurst(file, write))) return
       try {
         if (this.isPieceVerifiedByOtherTorrent(file, write.piece)) return
@@ -121,12 +124,64 @@ export class FileGuard {
     })
   }
 
+  /**
+   * Creates and writes many files with one append to the ledger, and returns the files that it has written.
+   * The caller must pass the others to `write`, which handles existing files, conflicts and errors.
+   */
+  async writeNewFiles(writes: readonly NewFileWrite[], pool: HashPool): Promise<Set<number>> {
+    const { ledger, registry } = this
+    const batch = writes.filter(
+      ({ file }) =>
+        this.knownStats[file] === null &&
+        ledger.files[file]!.role !== 'published' &&
+        !this.operationQueues.pending.has(file),
+    )
+    if (batch.length === 0 || !ledger.hasFinalPaths || registry.mayOthersCreateFilesOf(ledger))
+      return new Set()
+    const written = this.createAndWriteFiles(batch, pool)
+    const done = Promise.allSettled([written])
+    for (const { file } of batch) void this.operationQueues.run(file, () => done)
+    return await written
+  }
+
+  private async createAndWriteFiles(writes: readonly NewFileWrite[], pool: HashPool): Promise<Set<number>> {
+    const { ledger } = this
+    const written = new Set<number>()
+    if (!(await this.isDownloadDirPresent())) return written
+    for (const group of Map.groupBy(writes, ({ file }) => dirname(ledger.files[file]!.path)).values())
+      if (!(await this.pathManager.tryCreateDirectories(ledger.files[group[0]!.file]!))) return written
+    const states = await pool.runFileTask(
+      'create',
+      writes.map(({ file }) => [ledger.pathOf(file)]),
+    )
+    const created = writes.filter(
+      ({ file }, i) => !(states[i] instanceof Error) && this.recordNewFile(file, states[i]!),
+    )
+    try {
+      for (const { file } of created) ledger.filesBeingWritten.add(file)
+      await ledger.writePendingChanges()
+      const results = await pool.runFileTask(
+        'write',
+        created.map(({ file, at, bytes }) => [ledger.pathOf(file), this.knownStats[file]!, at, bytes]),
+      )
+      for (const [i, { file, at, bytes }] of created.entries()) {
+        const now = results[i]!
+        if (now instanceof Error) continue
+        this.recordStatAfterWrite(file, now)
+        if (Number(now.sizeBytes) === at + bytes.length) written.add(file)
+      }
+    } finally {
+      for (const { file } of created) ledger.filesBeingWritten.delete(file)
+    }
+    return written
+  }
+
   /** Waits for the queued writes of the given files, then records their new size and timestamps. */
   async waitForWrites(
-    files: Iterable<number> = [...this.operationQueues.keys(), ...this.burstTimers.keys()],
+    files: Iterable<number> = [...this.operationQueues.pending.keys(), ...this.burstTimers.keys()],
   ): Promise<void> {
     await Promise.all(
-      Array.from(files, (file) => this.enqueueFileOperation(file, () => this.endWriteBurst(file))),
+      Array.from(files, (file) => this.operationQueues.run(file, () => this.endWriteBurst(file))),
     )
   }
 
@@ -182,7 +237,7 @@ export class FileGuard {
 
   async close(): Promise<void> {
     await this.waitForWrites()
-    for (const file of this.knownStats.keys()) await this.closeFileHandle(file)
+    await this.fileHandles.close(`${this.guardId}/`)
   }
 
   private handleCacheKeyOf(file: number): string {
@@ -210,16 +265,6 @@ export class FileGuard {
     return this.ledger.filesBeingWritten.has(file)
   }
 
-  private enqueueFileOperation(file: number, work: () => Promise<void>): Promise<void> {
-    const done = (this.operationQueues.get(file) ?? Promise.resolve()).then(work)
-    const release = (): void => {
-      if (this.operationQueues.get(file) === settled) this.operationQueues.delete(file)
-    }
-    const settled = done.then(release, release)
-    this.operationQueues.set(file, settled)
-    return done
-  }
-
   /**
    * True if the file's metadata is as last recorded, or only another torrent with identical content has
    * written to the file since.
@@ -245,7 +290,7 @@ export class FileGuard {
     const path = ledger.pathOf(file)
     if (!ledger.hasFinalPaths || ledger.files[file]!.role === 'published') throw new FileChangedError(path)
     if (this.knownStats[file] === null)
-      await this.registry.runWithLock(path, () => this.createFile(file, write))
+      await this.registry.locks.run(path, () => this.createFile(file, write))
     else {
       const record = ledger.files[file]!
       const [now, isAllowed] = await Promise.all([
@@ -268,8 +313,8 @@ export class FileGuard {
     await ledger.writePendingChanges()
     ledger.filesBeingWritten.add(file)
     const onGap = (): void => {
-      if (!this.operationQueues.has(file))
-        void this.enqueueFileOperation(file, () => this.endWriteBurst(file))
+      if (!this.operationQueues.pending.has(file))
+        void this.operationQueues.run(file, () => this.endWriteBurst(file))
     }
     this.burstTimers.set(file, setTimeout(onGap, WRITE_BURST_MAX_GAP_MS).unref())
     return true
@@ -286,6 +331,12 @@ export class FileGuard {
     // check then detects the replacement.
     if (now !== null && this.isFileInLedger(file, now)) this.recordStatAfterWrite(file, now)
     ledger.filesBeingWritten.delete(file)
+  }
+
+  private recordNewFile(file: number, now: FileState): true {
+    this.ledger.updateFileRecord(file, { role: 'created', id: now.inodeAndBirthTime, dirty: true })
+    this.recordStatAfterWrite(file, now)
+    return true
   }
 
   private recordStatAfterWrite(file: number, now: FileState): void {
@@ -331,23 +382,15 @@ export class FileGuard {
 
   /** Creates the file and its directories. Returns false if an existing entry blocks the path. */
   private async tryCreateFileExclusively(file: number): Promise<boolean> {
-    const { ledger, pathManager } = this
-    const record = ledger.files[file]!
-    if (!(await pathManager.isInAllowedDirectory(record))) {
-      if ((await pathManager.firstUnusableDirectory(record)) !== null) return false
-      await pathManager.createDirectories(record)
-    }
-    const create = (): Promise<FileHandle> =>
-      open(ledger.pathOf(file), WRITE_FLAGS | constants.O_CREAT | constants.O_EXCL, 0o666)
+    const { ledger } = this
+    if (!(await this.pathManager.tryCreateDirectories(ledger.files[file]!))) return false
+    const create = (): Promise<FileHandle> => open(ledger.pathOf(file), CREATE_FLAGS)
     await this.closeFileHandle(file)
     try {
       const stats = await this.fileHandles.withOpenFile(this.handleCacheKeyOf(file), true, create, (handle) =>
         handle.stat({ bigint: true }),
       )
-      const now = fileStateFromStats(stats)
-      ledger.updateFileRecord(file, { role: 'created', id: now.inodeAndBirthTime, dirty: true })
-      this.recordStatAfterWrite(file, now)
-      return true
+      return this.recordNewFile(file, fileStateFromStats(stats))
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === 'EEXIST') return false
       throw error

@@ -135,7 +135,7 @@ export class OwnershipLedger {
   /** The verified pieces since the torrent was last opened, high bit first. Kept in memory only. */
   verifiedBitfield: Uint8Array | null = null
   private path: string | null
-  private unwrittenChanges: string[] = []
+  private unwrittenChanges: object[] = []
   /**
    * True if the ledger file must be rewritten rather than appended to, for example because it is missing or
    * may end in an incomplete line.
@@ -199,13 +199,13 @@ export class OwnershipLedger {
     if (Object.entries(change).every(([key, value]) => before[key as keyof FileRecord] === value)) return
     const record = { ...before, ...change }
     this.files[file] = record
-    this.unwrittenChanges.push(JSON.stringify({ file, record }))
+    this.unwrittenChanges.push({ file, record })
   }
 
   recordCreatedDirectory(directory: string): void {
     if (this.directories.has(directory)) return
     this.directories.add(directory)
-    this.unwrittenChanges.push(JSON.stringify({ directory }))
+    this.unwrittenChanges.push({ directory })
   }
 
   regionOf(piece: number): number {
@@ -217,7 +217,7 @@ export class OwnershipLedger {
     const region = this.regionOf(piece)
     if (this.writtenRegions.has(region)) return
     this.writtenRegions.add(region)
-    this.unwrittenChanges.push(JSON.stringify({ region }))
+    this.unwrittenChanges.push({ region })
     await this.writePendingChanges()
   }
 
@@ -278,7 +278,13 @@ export class OwnershipLedger {
   private async appendPendingChanges(path: string): Promise<void> {
     if (this.needsSnapshot) return await this.writeSnapshot(path)
     if (this.unwrittenChanges.length === 0) return
-    await appendFile(path, `${this.unwrittenChanges.splice(0).join('\n')}\n`)
+    await appendFile(
+      path,
+      this.unwrittenChanges
+        .splice(0)
+        .map((change) => `${JSON.stringify(change)}\n`)
+        .join(''),
+    )
     this.hasAppendedSinceSnapshot = true
     this.syncTimer ??= setTimeout(() => {
       this.syncTimer = null

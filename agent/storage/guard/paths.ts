@@ -110,6 +110,14 @@ export class TorrentPathManager {
     }
   }
 
+  /** Like `createDirectories`, but returns false if one of the directories cannot be used. */
+  async tryCreateDirectories(location: FileLocation): Promise<boolean> {
+    if (await this.isInAllowedDirectory(location)) return true
+    if ((await this.firstUnusableDirectory(location)) !== null) return false
+    await this.createDirectories(location)
+    return true
+  }
+
   /**
    * Removes empty directories, deepest first: those that the agent created, and the parents of the moved or
    * deleted files in `vacated`. The directory `keep` stays, and so do those that other torrents need.

@@ -3,6 +3,7 @@
 
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
+import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import {
   directoryIdOf,
@@ -26,9 +27,10 @@ export class LedgerRegistry {
   readonly boundary: WriteBoundary
   /** The ownership ledgers of all torrents, in the order in which the torrents were added. */
   readonly ledgers = new Set<OwnershipLedger>()
+  /** Keeps torrents from working on the same path at the same time. */
+  readonly locks = new TaskQueues<string>()
   /** The absolute paths to which unfinished moves will take files. */
   private readonly moveTargetPathsByLedger = new Map<OwnershipLedger, ReservedPaths>()
-  private readonly lastTaskByLockKey = new Map<string, Promise<unknown>>()
 
   constructor(boundary = new WriteBoundary()) {
     this.boundary = boundary
@@ -139,6 +141,16 @@ export class LedgerRegistry {
     )
   }
 
+  /** True if a move, or a torrent with identical content, may compete with `ledger` for a path. */
+  mayOthersCreateFilesOf(ledger: OwnershipLedger): boolean {
+    return (
+      this.moveTargetPathsByLedger.size > 0 ||
+      this.ledgers
+        .values()
+        .some((other) => other !== ledger && haveIdenticalContent(ledger.contents, other.contents))
+    )
+  }
+
   /**
    * True if `directory` is the root of a torrent other than `ledger`, or such a torrent is moving into it.
    */
@@ -147,17 +159,6 @@ export class LedgerRegistry {
       this.ledgers.values().some((other) => other !== ledger && other.root === directory) ||
       this.moveTargetsOfOthers(ledger).some((targets) => targets.has(directory))
     )
-  }
-
-  /** Runs `work` after all earlier work under the same `key` has ended. */
-  async runWithLock<T>(key: string, work: () => Promise<T>): Promise<T> {
-    const done = (this.lastTaskByLockKey.get(key) ?? Promise.resolve()).then(work, work)
-    this.lastTaskByLockKey.set(key, done)
-    try {
-      return await done
-    } finally {
-      if (this.lastTaskByLockKey.get(key) === done) this.lastTaskByLockKey.delete(key)
-    }
   }
 }
 

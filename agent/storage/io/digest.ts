@@ -1,11 +1,12 @@
 // Verifies pieces against the torrent's hashes, either incrementally or from a precomputed hash. Hybrid
 // torrents are verified by their v1 SHA-1 hashes, because not every peer supports v2.
 
-import { createHash, type Hash, hash } from 'node:crypto'
+import { createHash, type Hash } from 'node:crypto'
 import { type Contents, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
 import { LEAF_BYTES, merkleRoot, treeHeightFor, treeWidthFor } from '../../../lib/wire/bittorrent/merkle.ts'
 import type { PieceRoots } from '../../torrent/state/piece-layers.ts'
 import type { HashBatcher } from './hashing/batcher.ts'
+import { hash } from './hashing/hash.ts'
 import type { HashKind } from './hashing/job.ts'
 import { type HashInputChunks, hashLeaves, optimalLaneCount } from './hashing/multi-buffer.ts'
 
@@ -53,7 +54,7 @@ export function createPieceVerifier(
 ): PieceVerifier {
   const { pieceHashes } = contents
   const name = contents.infoHashV2 === null ? 'sha1' : 'sha256'
-  const blockHash = (block: Uint8Array): Uint8Array => hash(name, block, 'buffer').subarray(0, SHA1_BYTES)
+  const blockHash = (block: Uint8Array): Uint8Array => hash(name, block).subarray(0, SHA1_BYTES)
   if (pieceHashes !== null) {
     const expected = (piece: number): Uint8Array =>
       pieceHashes.subarray(piece * SHA1_BYTES, (piece + 1) * SHA1_BYTES)
@@ -79,7 +80,7 @@ export function createPieceVerifier(
       const expected = roots.expectedRootOf(piece)
       if (actual === null || expected === null) return false
       const width = treeWidthFor(Math.ceil(pieceBytes(contents, piece) / LEAF_BYTES))
-      const root = merkleRoot(actual, expected.width / width, computeHash, treeHeightFor(width))
+      const root = merkleRoot(actual, expected.width / width, hash, treeHeightFor(width))
       return Buffer.compare(root, expected.root) === 0
     },
   }
@@ -90,8 +91,6 @@ export function createPieceVerifier(
  * known.
  */
 type ExpectedMerkleRoot = ReturnType<PieceRoots['expectedRootOf']>
-
-const computeHash = (name: string, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
 
 /** Returns a digest for a v1 piece. `expected` is its 20-byte SHA-1 hash (BEP 3). */
 function sha1Digest(expected: Uint8Array, batcher: HashBatcher): PieceDigest {
@@ -132,9 +131,7 @@ export function merkleDigest(expected: () => ExpectedMerkleRoot | Promise<Expect
       const expectedHash = await expected()
       return (
         expectedHash !== null &&
-        Buffer.from(expectedHash.root).equals(
-          merkleRoot(Buffer.concat(leaves), expectedHash.width, computeHash),
-        )
+        Buffer.from(expectedHash.root).equals(merkleRoot(Buffer.concat(leaves), expectedHash.width, hash))
       )
     },
   }

@@ -3,16 +3,26 @@
 // through the `FileGuard`.
 
 import type { FileHandle } from 'node:fs/promises'
-import { errnoError } from '../fs/file-state.ts'
+import { mapConcurrently } from '@skep/runtime/concurrency.ts'
+import { errnoError, type FileState } from '../fs/file-state.ts'
 import type { FileHandleCache } from '../fs/handles.ts'
 import type { FileLayout, FileRange } from '../fs/layout.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
+import { trySyncFileSystem } from '../fs/sync.ts'
 import { FileChangedError } from '../guard/errors.ts'
 import type { FileGuard } from '../guard/guard.ts'
 import type { HashInputRange } from './hashing/job.ts'
+import { totalBytesOf } from './hashing/multi-buffer.ts'
+import type { HashPool } from './hashing/pool.ts'
+
+/** From this many files on, writing them in a thread and syncing their whole file system saves time. */
+const MIN_FILES_FOR_BATCHES = 100
+/** Larger files are written one by one, and can be preallocated. */
+const MAX_BATCHED_FILE_BYTES = 256 * 1024
 
 export type FileSetResources = {
   readonly fileHandles: FileHandleCache
+  readonly hashPool: HashPool
   readonly preallocate: Preallocate | null
 }
 
@@ -51,19 +61,38 @@ export class TorrentFileSet {
     const piece = Math.floor(offsetBytes / this.layout.contents.pieceLengthBytes)
     this.activeWriteCount++
     try {
-      for (const range of this.layout.splitRangeByFile(offsetBytes, totalBytesOf(views))) {
+      const ranges = this.layout.splitRangeByFile(offsetBytes, totalBytesOf(views))
+      await this.fileGuard.ledger.recordWrite(piece)
+      const written = await this.writeSmallFiles(ranges, views)
+      for (const range of ranges) {
         const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
-        await this.writeFile(file, offsetInStorageFile, sliceViews(views, range), piece)
+        if (written?.has(file)) this.recentlyWrittenFiles.add(file)
+        else await this.writeFile(file, offsetInStorageFile, sliceViews(views, range), piece)
       }
     } finally {
       if (--this.activeWriteCount === 0) this.onWritesDrained()
     }
   }
 
+  /** In a torrent with many files, writes the new small ones as one batch, and returns them. */
+  private writeSmallFiles(ranges: readonly FileRange[], views: readonly Uint8Array[]) {
+    const { files } = this.layout.contents
+    const writes = (files.length < MIN_FILES_FOR_BATCHES ? [] : ranges)
+      .filter(
+        ({ fileIndex }) =>
+          files[fileIndex]!.lengthBytes <= MAX_BATCHED_FILE_BYTES && !this.skippedFiles.has(fileIndex),
+      )
+      .map((range) => ({
+        file: range.fileIndex,
+        at: range.offsetInFile,
+        bytes: Buffer.concat(sliceViews(views, range)),
+      }))
+    return writes.length === 0 ? null : this.fileGuard.writeNewFiles(writes, this.resources.hashPool)
+  }
+
   /** Writes to one file. If `views` is empty, it only creates the file. */
   async writeFile(file: number, at: number, views: readonly Uint8Array[], piece?: number): Promise<void> {
     const { ledger } = this.fileGuard
-    if (piece !== undefined) await ledger.recordWrite(piece)
     await this.fileGuard.write(file, {
       piece,
       hasVerifiedPiece: () =>
@@ -181,10 +210,9 @@ export class TorrentFileSet {
 
   private async restoreFromPartsFile(file: number, keepsPiece: (piece: number) => boolean): Promise<void> {
     const { pieceLengthBytes } = this.layout.contents
-    const { first, last } = this.layout.pieceRangeOfFile(file)!
     const { partsFileIndex } = this.fileGuard.ledger
-    for (let piece = first; piece <= last && this.fileGuard.knownStats[partsFileIndex] !== null; piece++) {
-      if (!keepsPiece(piece)) continue
+    for (const piece of this.layout.piecesOfFile(file)) {
+      if (this.fileGuard.knownStats[partsFileIndex] === null || !keepsPiece(piece)) continue
       const all = this.layout.splitRangeByFile(piece * pieceLengthBytes, this.layout.pieceBytes(piece))
       const range = all.find((one) => one.fileIndex === file)!
       const buffer = Buffer.allocUnsafe(range.lengthBytes)
@@ -215,15 +243,22 @@ export class TorrentFileSet {
     }
   }
 
-  /**
-   * Flushes a file to disk. A file that another program has changed is ignored; the next start rehashes it.
-   */
-  async fsyncFile(file: number): Promise<void> {
-    if (this.fileGuard.knownStats[file] === null) return
-    try {
-      await this.fileGuard.withFileOpenForReading(file, (handle) => handle.datasync())
-    } catch (error) {
-      if (!(error instanceof FileChangedError)) throw error
+  /** Syncs files. A file that another program has changed is ignored; the next start rehashes it. */
+  async syncFiles(files: readonly number[]): Promise<void> {
+    const { knownStats, ledger } = this.fileGuard
+    const sync = (file: number, work: (handle: FileHandle) => Promise<unknown>) =>
+      this.fileGuard.withFileOpenForReading(file, work).catch((error) => {
+        if (!(error instanceof FileChangedError) && knownStats[file] !== null) throw error
+      })
+    for (const group of Map.groupBy(
+      files,
+      (file) => (knownStats[file] as FileState | null)?.device,
+    ).values()) {
+      const first = group[0]!
+      const isSynced =
+        group.length >= MIN_FILES_FOR_BATCHES &&
+        (await sync(first, (handle) => trySyncFileSystem(handle, ledger.pathOf(first))))
+      if (!isSynced) await mapConcurrently(group, (file) => sync(file, (handle) => handle.datasync()))
     }
   }
 
@@ -243,9 +278,6 @@ export class TorrentFileSet {
     }
   }
 }
-
-const totalBytesOf = (views: readonly Uint8Array[]): number =>
-  views.reduce((sum, view) => sum + view.length, 0)
 
 /** Converts file ranges to the parts of a hash job, with zeros for the gaps between the files. */
 function hashInputWithZeroGaps(

@@ -4,7 +4,7 @@
 
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'
-import { sleepUnlessAborted } from '../fs/sleep.ts'
+import { mapConcurrently, sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { type HashPiecesOptions, hashPieces } from './check.ts'
 import type { PieceVerifier } from './digest.ts'
 
@@ -80,12 +80,9 @@ export class CompletedFileCheck {
     if (this.missingPiecesByFile !== null) return this.missingPiecesByFile
     const { layout } = this.options.fileSet
     this.missingPiecesByFile = new Int32Array(layout.contents.files.length)
-    for (const file of this.missingPiecesByFile.keys()) {
-      const pieces = layout.pieceRangeOfFile(file)
-      if (pieces === null) continue
-      for (let piece = pieces.first; piece <= pieces.last; piece++)
+    for (const file of this.missingPiecesByFile.keys())
+      for (const piece of layout.piecesOfFile(file))
         if (!this.options.hasPiece(piece)) this.missingPiecesByFile[file]!++
-    }
     return this.missingPiecesByFile
   }
 
@@ -103,10 +100,13 @@ export class CompletedFileCheck {
       await turn()
       this.filesBeingVerified = new Set(this.unverifiedFiles)
       const completeFiles = [...this.filesBeingVerified].sort((a, b) => a - b)
-      let changed = await this.firstChangedFile(completeFiles, (file) => this.syncAndCheckFileLength(file))
+      let changed = await this.syncFiles(completeFiles).then(
+        () => this.firstChangedFile(completeFiles),
+        () => completeFiles[0]!,
+      )
       const failedPieces = changed === null ? await this.findCorruptPieces(completeFiles) : []
       if (signal.aborted) return
-      if (failedPieces.length > 0) changed = await this.firstChangedFile(completeFiles, async () => true)
+      if (failedPieces.length > 0) changed = await this.firstChangedFile(completeFiles)
       if (changed !== null) {
         this.options.onFileChanged(fileSet.fileGuard.ledger.pathOf(changed))
         if (!(await sleepUnlessAborted(CHANGED_FILE_RETRY_DELAY_MS, signal))) return
@@ -125,8 +125,7 @@ export class CompletedFileCheck {
     const all = this.options.rehashCompletedFiles || fileSet.fileGuard.ledger.ledgersSharingFiles.size > 0
     const pieces = new Set<number>()
     for (const file of completeFiles) {
-      const { first, last } = fileSet.layout.pieceRangeOfFile(file)!
-      for (let piece = first; piece <= last; piece++)
+      for (const piece of fileSet.layout.piecesOfFile(file))
         if (all || !this.options.wasHashedByThisProcess(piece)) pieces.add(piece)
     }
     const failedPieces: number[] = []
@@ -145,34 +144,27 @@ export class CompletedFileCheck {
     return failedPieces
   }
 
-  /** Returns the first file that fails `prepare` or has changed, or null. */
-  private async firstChangedFile(
-    files: readonly number[],
-    prepare: (file: number) => Promise<boolean>,
-  ): Promise<number | null> {
-    const { fileGuard } = this.options.fileSet
-    for (const file of files)
-      if (!(await prepare(file)) || (await fileGuard.wasChangedExternally(file))) return file
-    return null
+  /** Returns the first file that has the wrong length or has changed, or null. */
+  private async firstChangedFile(files: readonly number[]): Promise<number | null> {
+    const { fileGuard, layout } = this.options.fileSet
+    const hasChanged = await mapConcurrently(
+      files,
+      (file) =>
+        Number(fileGuard.knownStats[file]?.sizeBytes) !== layout.contents.files[file]!.lengthBytes ||
+        fileGuard.wasChangedExternally(file),
+    )
+    return files[hasChanged.indexOf(true)] ?? null
   }
 
-  /**
-   * Syncs a complete file and applies its executable flag (BEP 47). Returns false after an error, or if the
-   * file has the wrong length.
-   */
-  private async syncAndCheckFileLength(file: number): Promise<boolean> {
+  /** Applies the executable flags (BEP 47) of complete files, and syncs them. */
+  private async syncFiles(files: readonly number[]): Promise<void> {
     const { fileSet } = this.options
     const { fileGuard } = fileSet
-    const { executable, lengthBytes } = fileSet.layout.contents.files[file]!
-    try {
-      if (executable && fileGuard.ledger.files[file]!.role === 'created')
+    for (const file of files)
+      if (fileSet.layout.contents.files[file]!.executable && fileGuard.ledger.files[file]!.role === 'created')
         await fileGuard.write(file, { fileAlreadyHasBytes: async () => true, writeToFile: makeExecutable })
-      await fileGuard.waitForWrites([file])
-      await fileSet.fsyncFile(file)
-    } catch {
-      return false
-    }
-    return fileGuard.knownStats[file]?.sizeBytes === BigInt(lengthBytes)
+    await fileGuard.waitForWrites(files)
+    await fileSet.syncFiles(files)
   }
 }
 

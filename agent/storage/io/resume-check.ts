@@ -30,18 +30,14 @@ export function compareResumeDataWithFiles(
   let last = -1
   for (const file of files.keys()) {
     const storageIndex = storageIndexOf(file)
-    const pieces = layout.pieceRangeOfFile(file)
-    if (
-      pieces === null ||
-      (saved !== null && isFileStatUnchanged(saved.fileStats[storageIndex]!, stamps[storageIndex]!))
-    )
-      continue
-    for (let piece = Math.max(pieces.first, last + 1); piece <= pieces.last; piece++) {
+    if (saved !== null && isFileStatUnchanged(saved.fileStats[storageIndex]!, stamps[storageIndex]!)) continue
+    for (const piece of layout.piecesOfFile(file)) {
+      if (piece <= last) continue
+      last = piece
       clearBit(trustedPieces, piece)
       if (layout.filesOverlappingPiece(piece).every((file) => stamps[storageIndexOf(file)] !== null))
         toHash.push(piece)
     }
-    last = Math.max(last, pieces.last)
   }
   const partial = new Map(saved?.partial)
   for (const piece of partial.keys())

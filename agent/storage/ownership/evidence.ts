@@ -68,8 +68,7 @@ export class FailedPieceAnalyzer {
       hasDataNotInResumeData: false,
       hasDataFromOtherProgram: false,
     }
-    const { first, last } = fileSet.layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
-    for (let piece = first; piece <= last; piece++) {
+    for (const piece of fileSet.layout.piecesOfFile(file)) {
       const wasSaved = resumeData !== null && hasBit(resumeData.have, piece)
       evidence.wasCompleteInResumeData &&= wasSaved
       if (hasBit(have, piece)) {

@@ -68,8 +68,7 @@ export async function inspectImportedFiles(
     const { savedBytes, hasInteriorPiece } = savedProgressOf(layout, saved.have, file)
     if (currentStat === null) {
       if (savedBytes > 0 && saved.isFileWanted(file)) missingPaths.push(path)
-      const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
-      for (let piece = first; piece <= last; piece++) clearBit(have, piece)
+      for (const piece of layout.piecesOfFile(file)) clearBit(have, piece)
       continue
     }
     const facts = { currentStat, lengthBytes, savedBytes, torrentHasPieces, isComplete: isComplete(file) }
@@ -145,9 +144,8 @@ async function locateFiles(
 function savedProgressOf(layout: FileLayout, have: Uint8Array, file: number) {
   const { files, pieceLengthBytes } = layout.contents
   const { lengthBytes, offsetBytes } = files[file]!
-  const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
   let [savedBytes, hasInteriorPiece] = [0, false]
-  for (let piece = first; piece <= last; piece++) {
+  for (const piece of layout.piecesOfFile(file)) {
     if (!hasBit(have, piece)) continue
     savedBytes = Math.min(lengthBytes, (piece + 1) * pieceLengthBytes - offsetBytes)
     hasInteriorPiece ||= layout.filesOverlappingPiece(piece).length === 1

@@ -3,7 +3,7 @@
 // created and synced its copy.
 
 import { constants } from 'node:fs'
-import { access, stat, statfs, unlink } from 'node:fs/promises'
+import { access, stat, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { fsyncDirectory } from '../fs/atomic-write.ts'
@@ -17,11 +17,17 @@ import {
   sameInode,
   statRegularFile,
 } from '../fs/file-state.ts'
+import { freeBytesIn, STAT_BLOCK_BYTES } from '../fs/free-space.ts'
 import { detectFileNameRules } from '../fs/name-rules.ts'
 import { adaptPathsToRules, sanitizeFileName } from '../fs/names.ts'
 import { type FileLocation, fullPath, type OwnershipLedger } from '../guard/ledger.ts'
 import { isWritablePath, TorrentPathManager } from '../guard/paths.ts'
-import { isSameDirectoryEntry, parentDirectoriesOf, type TorrentUsingFile } from '../guard/registry.ts'
+import {
+  isSameDirectoryEntry,
+  parentDirectoriesOf,
+  ReservedPaths,
+  type TorrentUsingFile,
+} from '../guard/registry.ts'
 import {
   copyFile,
   filesHaveSameBytes,
@@ -67,9 +73,6 @@ type FileMoveStep = {
   readonly reason?: KeptFile['reason']
 }
 
-/** Unit of `st_blocks` in stat(2). */
-const STAT_BLOCK_BYTES = 512
-
 /**
  * Moves the files of a closed torrent below `root`, and returns the files that also stay at the old location.
  * `onPlanned` is called once the move is known to be possible, before the first file is touched. Calling this
@@ -97,7 +100,7 @@ export async function moveFiles(
     )
     registry.reserveMoveTargets(ledger, root, paths)
     // Moves to one directory run one at a time, so that torrents that share files see each other's results.
-    return await registry.runWithLock(`move to ${root}`, () =>
+    return await registry.locks.run(`move to ${root}`, () =>
       relocateFiles(data, root, new Map(paths.entries()), onPlanned, keepsPreexistingFiles),
     )
   } finally {
@@ -156,6 +159,31 @@ export async function renameTorrentFile(
     directory,
   )
   return await relocateFiles(data, ledger.root, new Map([[file, path]]), async () => {})
+}
+
+/**
+ * Removes another client's suffix, such as `.part`, from files of a closed torrent, in one move. `onConflict`
+ * is called for a file whose final name is taken.
+ */
+export async function removeNameSuffixes(
+  data: TorrentFilesContext,
+  files: readonly number[],
+  onConflict: (message: string) => void,
+): Promise<void> {
+  const { ledger } = data
+  await recoverInterruptedTransfers(ledger)
+  const taken = new ReservedPaths()
+  taken.addFiles(ledger)
+  const targets = new Map<number, string>()
+  for (const file of files) {
+    const path = /^(.*[^/\\])\.(part|!qB)$/s.exec(ledger.files[file]!.path)?.[1]
+    if (path === undefined) continue
+    if (taken.has(path) || (await exists(join(ledger.root, path))))
+      onConflict(`${ledger.pathOf(file)} keeps its name: ${path} is taken`)
+    else targets.set(file, path)
+    taken.add(path)
+  }
+  await relocateFiles(data, ledger.root, targets, async () => {})
 }
 
 async function relocateFiles(
@@ -222,10 +250,7 @@ function stillHasResumeDataPieces(
   file: number,
 ): boolean {
   if (saved === null || file === ledger.partsFileIndex) return false
-  const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
-  for (let piece = first; piece <= last; piece++)
-    if (hasBit(saved.have, piece) && !hasBit(have, piece)) return false
-  return true
+  return layout.piecesOfFile(file).every((piece) => !hasBit(saved.have, piece) || hasBit(have, piece))
 }
 
 /**
@@ -252,7 +277,7 @@ async function planFileMoves(
     const [record, source] = [ledger.files[file]!, inspection.fileStats[file]!]
     const [from, to] = [ledger.pathOf(file), fullPath(target)]
     // Stat the target under its path lock, in case another torrent is creating a file there right now.
-    const existing = await disk.registry.runWithLock(to, () => statRegularFile(to))
+    const existing = await disk.registry.locks.run(to, () => statRegularFile(to))
     if (source === null) {
       const isLost = inspection.verdicts[file] === 'missing' && existing === null
       if (isLost && (await directoryIdOf(record.root)) === null)
@@ -362,12 +387,11 @@ async function throwIfTargetLacksSpace(
   for (const { file } of transfers)
     if (fileStats[file]!.device !== dev)
       neededBytes += STAT_BLOCK_BYTES * (await stat(ledger.pathOf(file))).blocks
-  const { bavail, bsize, blocks } = await statfs(root)
-  // Skip the free space check on file systems that report a total size of 0.
-  if (blocks > 0 && neededBytes > bavail * bsize)
+  const freeBytes = await freeBytesIn(root)
+  if (neededBytes > freeBytes)
     throw errnoError(
       'ENOSPC',
-      `cannot move to ${root}: the files need ${neededBytes} bytes, but only ${bavail * bsize} are free`,
+      `cannot move to ${root}: the files need ${neededBytes} bytes, but only ${freeBytes} are free`,
     )
 }
 
@@ -377,7 +401,7 @@ const isFileComplete = (
   file: number,
 ): boolean =>
   file !== ledger.partsFileIndex &&
-  layout.pieceRangeOfFile(file) !== null &&
+  layout.hasAnyPieceOfFile(file, have) &&
   layout.hasAllPiecesOfFile(file, have)
 
 function wasCreatedByTorrent({ ledger, file }: TorrentUsingFile, state: FileState): boolean {

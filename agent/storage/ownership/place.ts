@@ -240,11 +240,11 @@ function pathsHoldUnrelatedFiles(
 ): boolean {
   if (filesWithVerifiedPieces.size > 0) return false
   return verdicts.some((verdict, file) => {
-    const pieces = verdict === 'adopted' ? layout.pieceRangeOfFile(file) : null
+    const [first] = verdict === 'adopted' ? layout.piecesOfFile(file) : []
     const wasHashed =
-      pieces !== null &&
-      verifier.knowsExpectedHash(pieces.first) &&
-      layout.filesOverlappingPiece(pieces.first).every((other) => fileStats[other])
+      first !== undefined &&
+      verifier.knowsExpectedHash(first) &&
+      layout.filesOverlappingPiece(first).every((other) => fileStats[other])
     return verdict === 'conflict' || wasHashed
   })
 }
@@ -326,8 +326,7 @@ export async function dropConflictsFromResumeData(
   for (const [file, verdict] of verdicts.entries()) {
     if (verdict !== 'conflict') continue
     state.fileStats[file] = null
-    const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
-    for (let piece = first; piece <= last; piece++) {
+    for (const piece of layout.piecesOfFile(file)) {
       if (!hasBit(have, piece)) clearBit(state.have, piece)
       state.partial.delete(piece)
       partial.delete(piece)
@@ -353,9 +352,8 @@ export async function copyVerifiedPiecesToNewPath(
   }
   const { pieceLengthBytes, files } = layout.contents
   const { offsetBytes, lengthBytes } = files[file]!
-  const { first, last } = layout.pieceRangeOfFile(file)!
   const ranges: ByteRange[] = []
-  for (let piece = first; piece <= last; piece++) {
+  for (const piece of layout.piecesOfFile(file)) {
     const start = piece * pieceLengthBytes - offsetBytes
     if (hasBit(have, piece))
       ranges.push({ from: Math.max(0, start), to: Math.min(lengthBytes, start + pieceLengthBytes) })

@@ -1,8 +1,8 @@
 // Deletes a torrent's files for `remove --data`, and reports the files that stay.
 
-import { realpath, unlink } from 'node:fs/promises'
+import { realpath } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { directoryIdOf, isFileStatUnchanged, statRegularFile } from '../fs/file-state.ts'
+import { directoryIdOf, type FileState } from '../fs/file-state.ts'
 import { type FileLocation, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
 import { recoverInterruptedTransfers } from '../guard/transfer.ts'
@@ -54,12 +54,12 @@ export async function deleteFiles(
   const kept = ledger.hasFinalPaths ? await missingDownloadDirs(ledger) : []
   const newOwners = new Set<OwnershipLedger>()
   const vacated: FileLocation[] = []
-  let [deleted, error] = [0, null as Error | null]
-  const remove = (path: string): Promise<unknown> =>
-    unlink(path).then(
-      () => deleted++,
-      (failed: Error) => (error ??= failed),
-    )
+  const doomed: [string, FileState][] = []
+  const checkDirectory = async (record: FileLocation) => ({
+    isAllowed: await paths.isInAllowedDirectory(record),
+    hasSymlink: await paths.pathContainsSymlink({ ...record, path: dirname(record.path) }).catch(() => true),
+  })
+  const checkedDirectories = new Map<string, ReturnType<typeof checkDirectory>>()
   for (const [file, state] of inspection.fileStats.entries()) {
     if (state === null || file === ledger.partsFileIndex) continue
     const [record, path, others] = [ledger.files[file]!, ledger.pathOf(file), users.get(file) ?? []]
@@ -69,30 +69,33 @@ export async function deleteFiles(
     const ownsTarget = state.isSymlink && target === record.ownedTarget
     if (created || ownsTarget)
       for (const owner of passOwnershipToOtherTorrents(ledger, target, state, others)) newOwners.add(owner)
+    const directory = await checkedDirectories.getOrInsertComputed(dirname(path), () =>
+      checkDirectory(record),
+    )
     // Deleting a symbolic link takes nothing from the torrents that use its target directly.
     if (others.some((user) => !state.isSymlink || user.symlink)) kept.push({ path, reason: 'shared' })
     else if (published) kept.push({ path, reason: 'published' })
     else if (!created && !ownsTarget && !(isExplicit && isVerified))
       kept.push({ path, reason: record.role === 'created' || isExplicit ? 'modified' : 'adopted' })
-    else if (!(await paths.isInAllowedDirectory(record))) kept.push({ path, reason: 'outside' })
-    else if (
-      !(created && isExplicit) &&
-      (await paths.pathContainsSymlink({ ...record, path: dirname(record.path) }))
-    )
-      kept.push({ path, reason: 'symlink' })
-    else if (!isFileStatUnchanged(state, await statRegularFile(path))) kept.push({ path, reason: 'modified' })
+    else if (!directory.isAllowed) kept.push({ path, reason: 'outside' })
+    else if (!(created && isExplicit) && directory.hasSymlink) kept.push({ path, reason: 'symlink' })
     else {
+      // A link goes before its target, because its check follows it.
+      if (created || isExplicit) doomed.push([path, state])
+      else kept.push({ path, reason: 'adopted' })
       if (
         ownsTarget &&
         others.length === 0 &&
         (await disk.registry.boundary.accessZoneOf(target)) === 'allowed'
       )
-        await remove(target)
-      if (created || isExplicit) await remove(path)
-      else kept.push({ path, reason: 'adopted' })
+        doomed.push([target, state])
       if (isExplicit) vacated.push(record)
     }
   }
+  const results = await disk.hashPool.runFileTask('delete', doomed)
+  for (const [i, [path]] of doomed.entries()) if (!results[i]) kept.push({ path, reason: 'modified' })
+  const deleted = results.filter((result) => result === true).length
+  const error = results.find((result) => result instanceof Error) ?? null
   for (const newOwner of newOwners) await newOwner.writeSnapshotIfChanged()
   await deletePartsFile(ledger)
   const isAllGone = deleted > 0 && kept.length === 0 && error === null

@@ -1,6 +1,6 @@
 // The hash function that the metainfo and Merkle code in lib/wire/ takes as a parameter.
 
-import { createHash } from 'node:crypto'
+import { hash as hashOnce } from 'node:crypto'
 import type { Hash } from '@skep/wire/bittorrent/contents.ts'
 
-export const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
+export const hash: Hash = (name, bytes) => hashOnce(name, bytes, 'buffer')

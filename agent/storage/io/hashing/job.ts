@@ -1,9 +1,10 @@
 // The job that a hashing thread runs: it reads a run of bytes and returns one hash per piece. Jobs contain
 // file descriptors rather than paths, so the caller controls how files are opened.
 
-import { createHash, type Hash, hash as sumOf } from 'node:crypto'
+import { createHash, type Hash } from 'node:crypto'
 import { readSync } from 'node:fs'
 import { merkleRoot, NODE_BYTES, treeWidthFor } from '../../../../lib/wire/bittorrent/merkle.ts'
+import { hash } from './hash.ts'
 import { hashLeaves, hashMany, optimalLaneCount } from './multi-buffer.ts'
 
 export type HashJob = {
@@ -100,10 +101,7 @@ function isAllZeros(bytes: Buffer): boolean {
 }
 
 function writeMerkleRoot(leaves: Uint8Array, into: Uint8Array): void {
-  into.set(
-    merkleRoot(leaves, treeWidthFor(leaves.length / NODE_BYTES), computeDigest),
-    into.length - NODE_BYTES,
-  )
+  into.set(merkleRoot(leaves, treeWidthFor(leaves.length / NODE_BYTES), hash), into.length - NODE_BYTES)
 }
 
 /**
@@ -127,8 +125,6 @@ function hashPiece(reader: HashInputReader, lengthBytes: number, kind: HashKind,
   if (kind === 'sha1') return
   writeMerkleRoot(Buffer.concat(leaves), into)
 }
-
-const computeDigest = (name: 'sha1' | 'sha256', bytes: Uint8Array): Uint8Array => sumOf(name, bytes, 'buffer')
 
 function hashOfZeros(lengthBytes: number): Buffer {
   if (cachedZeroPieceHash.lengthBytes !== lengthBytes)

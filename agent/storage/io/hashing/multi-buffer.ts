@@ -5,10 +5,11 @@
 // OpenSSL exports functions for both, but Node has no API for them, so they are called through FFI. If they
 // are unavailable, inputs are hashed sequentially.
 
-import { createHash, hash } from 'node:crypto'
+import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { LEAF_BYTES, leavesOf, NODE_BYTES } from '../../../../lib/wire/bittorrent/merkle.ts'
 import { type FfiLibrary, loadFfiLibrary } from '../../fs/native.ts'
+import { hash } from './hash.ts'
 
 /** Maximum number of inputs that are hashed in parallel. */
 const MAX_LANES = 8
@@ -58,7 +59,7 @@ export function optimalLaneCount(): number {
     const known = Array.from({ length: MAX_LANES }, (_, i) => [Buffer.alloc(3 * SHA_BLOCK_BYTES + 5, i)])
     const passesSelfTest = (name: Algorithm): boolean =>
       hashMultiBuffer(name, known).every(
-        (digest, i) => Buffer.compare(digest, hash(name, known[i]![0]!, 'buffer')) === 0,
+        (digest, i) => Buffer.compare(digest, hash(name, known[i]![0]!)) === 0,
       )
     if (nativeBindings !== null && !(passesSelfTest('sha1') && passesSelfTest('sha256')))
       nativeBindings = null
@@ -176,14 +177,11 @@ class MultiBufferHash {
     )
   }
 
-  hashPreparedRangeAsync(): Promise<void> {
-    return new Promise((done, failed) =>
-      nativeBindings!.multiBlockFunctions[this.algorithm].async(
-        this.stateAddress,
-        this.descriptorsAddress,
-        this.fourLaneGroupCount,
-        (error) => (error ? failed(error) : done()),
-      ),
+  hashPreparedRangeAsync(): Promise<unknown> {
+    return nativeBindings!.multiBlockFunctions[this.algorithm].inThreadPool(
+      this.stateAddress,
+      this.descriptorsAddress,
+      this.fourLaneGroupCount,
     )
   }
 
@@ -224,7 +222,7 @@ class MultiBufferHash {
  * Returns the concatenated SHA-256 hashes of the 16 KiB Merkle leaves (BEP 52), using multi-buffer hashing.
  */
 export function hashLeaves(bytes: Uint8Array): Uint8Array {
-  if (optimalLaneCount() === 1) return leavesOf(bytes, hashOne)
+  if (optimalLaneCount() === 1) return leavesOf(bytes, hash)
   const leaves = new Uint8Array(Math.ceil(bytes.length / LEAF_BYTES) * NODE_BYTES)
   const fullLeaves = Math.floor(bytes.length / LEAF_BYTES)
   for (let leaf = 0; leaf < fullLeaves; ) {
@@ -234,14 +232,12 @@ export function hashLeaves(bytes: Uint8Array): Uint8Array {
     for (const digest of hashMany('sha256', inputs)) leaves.set(digest, leaf++ * NODE_BYTES)
   }
   const rest = bytes.subarray(fullLeaves * LEAF_BYTES)
-  if (rest.length > 0) leaves.set(hashOne('sha256', rest), fullLeaves * NODE_BYTES)
+  if (rest.length > 0) leaves.set(hash('sha256', rest), fullLeaves * NODE_BYTES)
   return leaves
 }
 
-const hashOne = (name: Algorithm, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
-
 export const totalBytesOf = (parts: HashInputChunks): number =>
-  parts.reduce((digest, part) => digest + part.length, 0)
+  parts.reduce((sum, part) => sum + part.length, 0)
 
 /** Iterates over the memory addresses of an input's parts. */
 class LaneReader {

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { HashPool } from './pool.ts'
 
 test('a closed pool rejects new jobs', async () => {
-  const pool = new HashPool(1)
+  const pool = new HashPool()
   const job = { inputRanges: [], pieceLengthBytes: 16_384, kind: 'sha1' } as const
   await pool.hash(job)
   await pool.close()

@@ -1,0 +1,59 @@
+// Limits, orders and delays asynchronous tasks.
+
+import { setTimeout } from 'node:timers/promises'
+
+/** Runs a task as soon as a slot is free, and returns its result. Waiting tasks start in order. */
+export type ConcurrencyLimit = <T>(task: () => Promise<T>) => Promise<T>
+
+export function limitConcurrency(max: number): ConcurrencyLimit {
+  const waiting: (() => void)[] = []
+  let running = 0
+  return async (task) => {
+    await (running < max ? running++ : new Promise<void>((start) => waiting.push(start)))
+    try {
+      return await task()
+    } finally {
+      const next = waiting.shift()
+      if (next === undefined) running--
+      else next()
+    }
+  }
+}
+
+/** Maximum number of concurrent calls of `mapConcurrently`. It suits file system calls. */
+const CONCURRENT_CALLS = 16
+
+/** Returns the result of `work` for each item, and runs a few calls at a time. */
+export async function mapConcurrently<T, R>(items: readonly T[], work: (item: T) => R) {
+  const results: Awaited<R>[] = new Array(items.length)
+  const queue = items.entries()
+  const run = async (): Promise<void> => {
+    for (const [i, item] of queue) results[i] = await work(item)
+  }
+  await Promise.all(Array.from({ length: CONCURRENT_CALLS }, run))
+  return results
+}
+
+/** One queue of tasks per key. */
+export class TaskQueues<K> {
+  /** For each key with unfinished tasks, a promise that resolves when they have ended. */
+  readonly pending = new Map<K, Promise<void>>()
+
+  /** Runs `work` after all earlier work under the same `key` has ended. */
+  run<T>(key: K, work: () => Promise<T>): Promise<T> {
+    const done = (this.pending.get(key) ?? Promise.resolve()).then(work)
+    const release = (): void => {
+      if (this.pending.get(key) === settled) this.pending.delete(key)
+    }
+    const settled = done.then(release, release)
+    this.pending.set(key, settled)
+    return done
+  }
+}
+
+/**
+ * Resolves to true after `ms`, or to false if `signal` aborts first. The timer does not keep the process
+ * alive.
+ */
+export const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =>
+  setTimeout(ms, true, { signal, ref: false }).catch(() => false)
