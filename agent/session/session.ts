@@ -313,9 +313,10 @@ export class Session {
       entry.throwIfInPublishDir('delete the data of')
       entry.throwIfInDataset('delete the data of')
     }
+    for (const { record } of entries) this.torrents.delete(record.infoHash)
+    if (data) this.lastQueuedRemoval = this.lastQueuedRemoval.then(() => this.checkPausedCrossSeeds(entries))
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record
-      this.torrents.delete(infoHash)
       this.scheduler.seedsNeedingSlots.delete(entry)
       const removal = Promise.all([entry.stopPermanently(), this.lastQueuedRemoval]).then(() =>
         entry.remove(data, adopted),
@@ -328,13 +329,38 @@ export class Session {
       return removal
     })
     await Promise.allSettled(removals)
-    const removed = await combineDeletionResults((await Promise.all(removals)).filter((one) => one !== null))
+    const deletions = (await Promise.all(removals)).filter((one) => one !== null)
+    const removed = await combineDeletionResults(deletions)
     const { kept, keptCount: count } = removed
     if (count > 0) {
       this.context.log.warn({ count, first: kept[0] }, 'kept files of a deleted torrent')
       this.keptFiles = summarizeKeptFiles([...kept, ...this.keptFiles]).kept
     }
+    const error = deletions.find((deletion) => deletion.error !== null)?.error
+    if (error)
+      throw new CommandError(
+        'impossible',
+        `the torrent was removed, but not all of its files: ${error.message}`,
+      )
     return removed
+  }
+
+  /**
+   * A torrent that was added paused claims no file until its first check. Runs that check if the torrent may
+   * use files of `entries`, so that they are not deleted.
+   */
+  private async checkPausedCrossSeeds(entries: readonly TorrentHandle[]): Promise<void> {
+    const lengthsOf = ({ contents }: TorrentHandle) => contents?.files.map((file) => file.lengthBytes) ?? []
+    const lengths = new Set(entries.flatMap(lengthsOf))
+    for (const other of this.torrents.values()) {
+      const files = other.fileManager
+      if (files?.ledger.hasFinalPaths !== false || !other.record.paused) continue
+      if (
+        lengthsOf(other).some((length) => lengths.has(length)) &&
+        (await files.isNameTakenIn(await files.folderToCheck()))
+      )
+        await Promise.allSettled([other.requestRecheck(), other.startOrStopAsConfigured()])
+    }
   }
 
   /**
@@ -406,14 +432,8 @@ export class Session {
   }
 }
 
-/** Combines the results of several deletions. Throws if any of them failed. */
+/** Combines the results of several deletions. */
 async function combineDeletionResults(deletions: readonly FileDeletionResult[]): Promise<Removed> {
-  const error = deletions.find((deletion) => deletion.error !== null)?.error
-  if (error)
-    throw new CommandError(
-      'impossible',
-      `the torrent was removed, but not all of its files: ${error.message}`,
-    )
   const keptByPath = new Map<string, KeptFile>()
   // A file that was kept because two torrents shared it may have been deleted with the second torrent.
   for (const file of deletions.flatMap((deletion) => deletion.kept))

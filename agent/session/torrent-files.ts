@@ -93,11 +93,7 @@ export class TorrentFiles {
     if (published && !ledger.hasFinalPaths) {
       // A crash interrupted `publish` before the file paths were stored. Record the files as published now,
       // so that other torrents do not change or delete them before this one starts.
-      ledger.setTentativePaths(
-        folder,
-        await preferredFilePaths(ledger.contents, folder, this.owner.record),
-        'published',
-      )
+      ledger.setTentativePaths(folder, await this.preferredPathsIn(folder), 'published')
       ledger.hasFinalPaths = true
     }
   }
@@ -208,14 +204,21 @@ export class TorrentFiles {
     return others.every((file) => this.relativePathOf(file).startsWith(top + sep)) ? join(root, top) : root
   }
 
+  /** Returns the directory to check next. A new torrent uses files that are already at its destination. */
+  async folderToCheck(): Promise<string> {
+    const { folder, finalFolder } = this.owner.record
+    return finalFolder && !this.ledger.hasFinalPaths && (await this.isNameTakenIn(finalFolder))
+      ? finalFolder
+      : folder
+  }
+
   /** True if the directory `root` has an entry with the name of the torrent's file or top-level directory. */
   async isNameTakenIn(root: string): Promise<boolean> {
-    if (!(await exists(root))) return false
-    return await hasTopLevelName(
-      root,
-      await preferredFilePaths(this.ledger.contents, root, this.owner.record),
-      exists,
-    )
+    return (await exists(root)) && (await hasTopLevelName(root, await this.preferredPathsIn(root), exists))
+  }
+
+  private preferredPathsIn(root: string): Promise<string[]> {
+    return preferredFilePaths(this.ledger.contents, root, this.owner.record)
   }
 
   /** Moves the files to the directory `root`, and returns those that also remain at the old location. */
@@ -238,13 +241,7 @@ export class TorrentFiles {
       return await renameTorrentFile(await this.loadTorrentData(operation), file, name, directory)
     const { folder } = this.owner.record
     await onPlanned(
-      await validatedPathForNewName(
-        folder,
-        await preferredFilePaths(this.ledger.contents, folder, this.owner.record),
-        file,
-        name,
-        directory,
-      ),
+      await validatedPathForNewName(folder, await this.preferredPathsIn(folder), file, name, directory),
     )
     return []
   }
@@ -272,7 +269,7 @@ export class TorrentFiles {
    * hold the torrent's data.
    */
   async deleteDataFiles(includePreexistingFiles: boolean): Promise<FileDeletionResult> {
-    return await deleteFiles(await this.loadTorrentData({}), this.owner.record.folder, {
+    return await deleteFiles(await this.loadTorrentData({}), await this.folderToCheck(), {
       ...this.owner.record,
       includePreexistingFiles,
     })

@@ -749,11 +749,7 @@ export class TorrentHandle {
       const { previousFolders, folder, finalFolder } = this.record
       if (previousFolders.length > 0) await this.moveFiles(files, folder, operation, finalFolder !== null)
       // Files that are already at the destination are checked and used there, not downloaded again.
-      else if (
-        finalFolder !== null &&
-        !files.ledger.hasFinalPaths &&
-        (await files.isNameTakenIn(finalFolder))
-      )
+      else if ((await files.folderToCheck()) === finalFolder)
         await this.updateRecord({ folder: finalFolder, finalFolder: null })
       if (this.shouldRun || pendingRecheck !== null || this.needsFirstCheck)
         await this.startRunningTorrent(contents, operation, pendingRecheck)

@@ -118,7 +118,7 @@ test('after a crash, finds the pieces that were written after the last save', as
   // Open a second store without closing the first, as a restart after a crash would.
   const second = await openTestStore(paths)
   assert.deepEqual(verifiedPieces(second), integerRange(0, 9))
-  assert.equal(second.piecesHashedOnOpen, 10)
+  assert.equal(second.piecesHashedOnOpen, 9)
   await closeTestStore(second)
   await closeTestStore(first)
 })

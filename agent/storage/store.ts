@@ -7,15 +7,13 @@ import type { Contents } from '../../lib/wire/bittorrent/contents.ts'
 import { bitfieldByteLength } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
 import { replaceFileAtomically } from './fs/atomic-write.ts'
-import { directoryIdOf, isFileStatUnchanged } from './fs/file-state.ts'
+import { isFileStatUnchanged } from './fs/file-state.ts'
 import { FileLayout } from './fs/layout.ts'
-import { FileGuard } from './guard/guard.ts'
 import { isWritableRole, OwnershipLedger } from './guard/ledger.ts'
 import { createPieceVerifier } from './io/digest.ts'
 import type { SharedDiskResources } from './io/disk.ts'
-import { TorrentFileSet } from './io/file-set.ts'
 import { decodeResumeData, encodeResumeData, type ResumeData } from './io/resume.ts'
-import type { TorrentFilesContext } from './ownership/inspect.ts'
+import { openFileSet, type TorrentFilesContext } from './ownership/inspect.ts'
 import {
   checkFilesAndResolvePaths,
   needsV2HashesToCheckFiles,
@@ -68,20 +66,16 @@ export async function loadTorrentFilesContext(
   options: TorrentFilesOptions,
 ): Promise<TorrentFilesContext> {
   const { resumeDataPath, ledger = new OwnershipLedger(contents, null) } = options
+  const path = resumeDataPath && (ledger.hasFinalPaths ? resumeDataPath : leftoverPathOf(resumeDataPath))
+  const saved = path ? await loadResumeData(contents, path) : null
   return {
     layout: new FileLayout(contents),
     ledger,
     disk,
     verifier: createPieceVerifier(contents, options.v2PieceRoots ?? null, disk.hashBatcher),
     // Ignore the resume data unless the ownership ledger has the file paths that it refers to.
-    resumeData:
-      resumeDataPath !== undefined && ledger.hasFinalPaths
-        ? await loadResumeData(contents, resumeDataPath)
-        : null,
-    leftoverStats:
-      resumeDataPath !== undefined && !ledger.hasFinalPaths
-        ? (await loadResumeData(contents, leftoverPathOf(resumeDataPath)))?.fileStats
-        : undefined,
+    resumeData: ledger.hasFinalPaths ? saved : null,
+    leftover: ledger.hasFinalPaths ? null : saved,
     async saveResumeData(state) {
       if (resumeDataPath === undefined) return
       await mkdir(dirname(resumeDataPath), { recursive: true })
@@ -94,14 +88,12 @@ export async function loadTorrentFilesContext(
 
 /** Returns a store without files or pieces, for a torrent that must get its piece hashes from peers first. */
 async function openStoreAwaitingV2Hashes(
-  { layout, ledger, disk, verifier }: TorrentFilesContext,
+  data: TorrentFilesContext,
   events: StoreEvents,
 ): Promise<TorrentStore> {
-  const rootId = (await directoryIdOf(ledger.root)) ?? ''
-  const guard = new FileGuard(
-    ledger,
-    disk,
-    rootId,
+  const { layout, ledger, disk, verifier } = data
+  const files = await openFileSet(
+    data,
     ledger.files.map(() => null),
   )
   const none = (): Uint8Array => new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
@@ -113,7 +105,7 @@ async function openStoreAwaitingV2Hashes(
     verifier,
   }
   events.onDiskError(WAITING_FOR_PIECE_HASHES)
-  return new TorrentStore(new TorrentFileSet(layout, disk, guard), found, disk, events, null)
+  return new TorrentStore(files, found, disk, events, null)
 }
 
 /**
@@ -128,26 +120,21 @@ export async function openStore(
   options: StoreOptions = {},
 ): Promise<TorrentStore> {
   const data = await loadTorrentFilesContext(contents, disk, options)
-  const { layout, ledger, verifier, resumeData } = data
+  const { ledger, verifier, resumeData } = data
   if (await needsV2HashesToCheckFiles(data, root, options))
     return await openStoreAwaitingV2Hashes(data, events)
-  const { fileStats, have, newlyVerified, partial, doubtedFiles } = await checkFilesAndResolvePaths(
-    data,
-    root,
-    options,
-  )
-  const rootId = (await directoryIdOf(root)) ?? ''
+  const inspection = await checkFilesAndResolvePaths(data, root, options)
+  const { fileStats, have, doubtedFiles } = inspection
   // An unchanged file keeps its saved metadata. Otherwise a new hard link would alter the ctime and link
   // count that later checks compare with.
   const knownStats = fileStats.map((now, file) =>
-    isFileStatUnchanged(resumeData?.fileStats[file] ?? null, now) ? resumeData!.fileStats[file]! : now,
+    isFileStatUnchanged(resumeData?.fileStats[file], now) ? resumeData!.fileStats[file]! : now,
   )
-  const guard = new FileGuard(ledger, disk, rootId, knownStats)
   for (const [file, state] of fileStats.entries())
     if (state !== null && isWritableRole(ledger.files[file]!.role) && !doubtedFiles.has(file))
       ledger.statAfterLastWriteByFile.set(file, state)
-  if (options.onFileNameConflict !== undefined) guard.onFileNameConflict = options.onFileNameConflict
-  const files = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFiles)
+  const files = await openFileSet(data, knownStats)
+  if (options.onFileNameConflict) files.fileGuard.onFileNameConflict = options.onFileNameConflict
   try {
     for (const [file, { lengthBytes, padding }] of contents.files.entries())
       if (lengthBytes === 0 && !padding && knownStats[file] === null)
@@ -162,12 +149,9 @@ export async function openStore(
       .filter((file) => knownStats[file] === resumeData.fileStats[file] && knownStats[file] !== null),
   )
   const found = {
-    have,
-    partial,
-    newlyVerified,
+    ...inspection,
     unverifiedFiles,
     verifier,
-    doubtedFiles,
     doubtProgress: resumeData?.doubtProgress,
   }
   const resumeWriter = options.resumeDataPath === undefined ? null : data.saveResumeData

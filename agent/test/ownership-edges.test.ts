@@ -375,7 +375,7 @@ describe('files shared between torrents or found on disk', CONCURRENT_TEST_OPTIO
     await select('skip')
     await f.client.request({ command: 'resume', torrents: [torrent.infoHash] })
     await select('normal')
-    assert.equal((await f.waitUntilChecked(torrent)).state, 'downloading')
+    await f.waitForState(torrent, 'downloading')
   })
 
   test('correct files that the user copies in while the torrent waits for peers are used in place', async (t) => {

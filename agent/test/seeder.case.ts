@@ -22,6 +22,8 @@ export type TestTorrent = {
   readonly files: readonly { readonly path: string; readonly data: Buffer }[]
   /** The contents of all files of the torrent, concatenated. */
   readonly data: Buffer
+  /** For a huge torrent in which `data` repeats: the pieces that the seeder always offers. */
+  readonly scatteredPieces?: readonly number[]
 }
 
 /** Returns the concatenated SHA-1 hashes of the pieces of `data`. */
@@ -62,6 +64,7 @@ export function testTorrent(
 type SeededTorrent = {
   readonly data: Buffer
   readonly pieceBytes: number
+  readonly scatteredPieces: readonly number[]
   readonly sockets: Set<Socket>
   offeredPieceCount: number
   sentBytes: number
@@ -85,12 +88,13 @@ export class Seeder {
 
   /** Makes the first `pieces` pieces available, also to peers that are already connected. */
   offerPieces(
-    { infoHash, data, pieceBytes = PIECE_BYTES }: TestTorrent,
+    { infoHash, data, pieceBytes = PIECE_BYTES, scatteredPieces = [] }: TestTorrent,
     pieces = Number.POSITIVE_INFINITY,
   ): void {
     const swarm = this.torrents.get(infoHash) ?? {
       data,
       pieceBytes,
+      scatteredPieces,
       sockets: new Set(),
       offeredPieceCount: 0,
       sentBytes: 0,
@@ -127,7 +131,7 @@ export class Seeder {
         if (swarm === undefined) return void socket.destroy()
         swarm.sockets.add(socket)
         const handshake = Buffer.from(input.subarray(0, HANDSHAKE_BYTES)).fill(0, 20, 28).fill('s', 48)
-        const haves = Array.from({ length: swarm.offeredPieceCount }, (_, piece) =>
+        const haves = [...Array(swarm.offeredPieceCount).keys(), ...swarm.scatteredPieces].map((piece) =>
           encodePeerMessage(HAVE, [piece]),
         )
         socket.write(Buffer.concat([handshake, ...haves, encodePeerMessage(UNCHOKE, [])]))
@@ -138,7 +142,9 @@ export class Seeder {
         input = input.subarray(4 + body.length)
         if (body[0] !== REQUEST) continue
         const [piece, offset] = [body.readUInt32BE(1), body.readUInt32BE(5)]
-        const block = swarm.data.subarray(piece * swarm.pieceBytes + offset).subarray(0, body.readUInt32BE(9))
+        const block = swarm.data
+          .subarray((piece * swarm.pieceBytes + offset) % swarm.data.length)
+          .subarray(0, body.readUInt32BE(9))
         swarm.sentBytes += block.length
         socket.write(encodePeerMessage(PIECE, [piece, offset], block))
       }

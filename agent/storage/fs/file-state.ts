@@ -72,18 +72,21 @@ export async function directoryIdOf(path: string): Promise<string | null> {
   return stats?.isDirectory() ? `${stats.dev} ${stats.ino}` : null
 }
 
-export const hasSameSize = (before: FileStatSnapshot | null, now: FileStatSnapshot | null): boolean =>
-  before !== null && before.sizeBytes === now?.sizeBytes
+/** A file's metadata, if the file exists and the metadata is known. */
+export type KnownStat = FileStatSnapshot | null | undefined
+
+export const hasSameSize = (before: KnownStat, now: KnownStat): boolean =>
+  !!before && before.sizeBytes === now?.sizeBytes
 
 /** True if the size and mtime are equal. Both survive a remount, unlike device and inode numbers. */
-export const hasSameSizeAndMtime = (before: FileStatSnapshot | null, now: FileStatSnapshot | null): boolean =>
+export const hasSameSizeAndMtime = (before: KnownStat, now: KnownStat): boolean =>
   hasSameSize(before, now) && before!.mtimeNs === now!.mtimeNs
 
 /**
  * True if size, mtime, inode and ctime are unchanged, so that the file need not be hashed again. A ctime
  * change is ignored if the file has several hard links and their number has changed.
  */
-export const isFileStatUnchanged = (before: FileStatSnapshot | null, now: FileStatSnapshot | null): boolean =>
+export const isFileStatUnchanged = (before: KnownStat, now: KnownStat): boolean =>
   hasSameSizeAndMtime(before, now) &&
   before!.inode === now!.inode &&
   (before!.ctimeNs === now!.ctimeNs ||

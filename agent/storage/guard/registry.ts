@@ -38,11 +38,13 @@ export class LedgerRegistry {
 
   /**
    * Returns, for each of the given files of `ledger`, the other torrents that would lose it if its path were
-   * deleted. A torrent that has its own hard link to the file is not among them.
+   * deleted. A torrent that has its own hard link to the file is not among them, unless it has published the
+   * file and the caller is about to write (`isForWriting`).
    */
   async otherTorrentsUsingFiles(
     ledger: OwnershipLedger,
     files: ReadonlyMap<number, FileState>,
+    isForWriting = false,
   ): Promise<Map<number, TorrentUsingFile[]>> {
     const users = new Map<number, TorrentUsingFile[]>()
     if (files.size === 0) return users
@@ -64,12 +66,13 @@ export class LedgerRegistry {
     const byInode = Map.groupBy(files, ([, { inode }]) => inode)
     for (const [i, otherFile] of (await statRegularFiles(paths)).entries())
       for (const [file, ownFile] of (otherFile && byInode.get(otherFile.inode)) ?? []) {
+        const user = { ...candidates[i]!, symlink: otherFile!.isSymlink }
+        const isProtected = isForWriting && user.ledger.files[user.file]?.role === 'published'
         if (
-          !sameInode(ownFile, otherFile!) ||
-          !(await isSameDirectoryEntry(ledger.pathOf(file), paths[i]!, ownFile))
+          sameInode(ownFile, otherFile!) &&
+          (isProtected || (await isSameDirectoryEntry(ledger.pathOf(file), paths[i]!, ownFile)))
         )
-          continue
-        users.set(file, [...(users.get(file) ?? []), { ...candidates[i]!, symlink: otherFile!.isSymlink }])
+          users.getOrInsert(file, []).push(user)
       }
     return users
   }

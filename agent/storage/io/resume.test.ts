@@ -1,9 +1,12 @@
 // Tests that resume data is accepted only if it is intact and belongs to the torrent.
 
 import assert from 'node:assert/strict'
+import type { BigIntStats } from 'node:fs'
 import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { Random } from '@skep/testing/sim/random.ts'
+import fc from 'fast-check'
+import { fileStateFromStats, isFileStatUnchanged } from '../fs/file-state.ts'
 import { TEST_TORRENT_METADATA } from '../sim/restarts.ts'
 import { decodeResumeData, encodeResumeData, type ResumeData } from './resume.ts'
 
@@ -20,6 +23,7 @@ const SAMPLE_RESUME_DATA: ResumeData = {
   fileStats: [sampleFileStat, null, { ...sampleFileStat, inode: 1n, hardLinkCount: 1n }, null],
   skippedFiles: new Set([1]),
   unverifiedFiles: new Set([0]),
+  doubtProgress: { fingerprint: Buffer.alloc(20, 1), pieces: Uint8Array.of(0x80, 0, 0) },
 }
 
 test('round-trips resume data', () => {
@@ -27,6 +31,29 @@ test('round-trips resume data', () => {
     decodeResumeData(TEST_TORRENT_METADATA, encodeResumeData(TEST_TORRENT_METADATA, SAMPLE_RESUME_DATA)),
     SAMPLE_RESUME_DATA,
   )
+})
+
+test('a file is unchanged after its metadata was stored, whatever `stat` reports', () => {
+  const [word, count] = [fc.bigInt(-(2n ** 63n), 2n ** 64n - 1n), fc.bigInt(1n, 2n ** 63n - 1n)]
+  const stats = fc.record({
+    ino: word,
+    mtimeNs: word,
+    ctimeNs: count,
+    size: count,
+    nlink: fc.bigInt(0n, 70_000n),
+  })
+  const property = fc.property(stats, (reported) => {
+    const now = fileStateFromStats(reported as BigIntStats)
+    const bytes = encodeResumeData(TEST_TORRENT_METADATA, {
+      ...SAMPLE_RESUME_DATA,
+      fileStats: [now, now, now, now],
+    })
+    const saved = decodeResumeData(TEST_TORRENT_METADATA, bytes)!.fileStats[0]
+    assert.ok(isFileStatUnchanged(saved, now))
+    // A link count that differs would hide a new ctime.
+    assert.ok(!isFileStatUnchanged(saved, { ...now, ctimeNs: now.ctimeNs - 1n }))
+  })
+  fc.assert(property)
 })
 
 test('rejects data that is corrupt, truncated or from another torrent', () => {

@@ -4,9 +4,9 @@
 import {
   earliestFileTimestampNs,
   type FileState,
-  type FileStatSnapshot,
   hasSameSizeAndMtime,
   isFileStatUnchanged,
+  type KnownStat,
   matchesStoredFileId,
 } from '../fs/file-state.ts'
 import { type FileRecord, isWritableRole, type OwnershipRole } from '../guard/ledger.ts'
@@ -38,11 +38,11 @@ export type FileHashEvidence = {
 }
 
 export type FileOwnershipFacts = {
-  readonly record: Pick<FileRecord, 'role' | 'id' | 'dirty' | 'inherited'>
+  readonly record: FileRecord
   /** The file's length in the torrent. */
   readonly lengthBytes: number
-  /** The file's size, timestamps and inode in the resume data, or null if they are not known. */
-  readonly statInResumeData: FileStatSnapshot | null
+  /** The file's size, timestamps and inode in the resume data. */
+  readonly statInResumeData: KnownStat
   readonly currentStat: FileState
   readonly evidence: FileHashEvidence
   /**
@@ -69,13 +69,16 @@ export function decideFileOwnership(facts: FileOwnershipFacts): OwnershipDecisio
   const length = BigInt(facts.lengthBytes)
   const complete = currentStat.sizeBytes === length && !evidence.hasFailingPiece
   if (record.role === 'published') return complete ? 'published' : 'changed'
-  // A recorded download that passes its hashes stays the agent's, wherever its inode came from.
-  const isIntactDownload = complete && isWritableRole(record.role) && !currentStat.isSymlink
-  if (isIntactDownload || isStillOwnedByAgent(facts)) return record.role as OwnershipDecision
+  const isCopy = !matchesStoredFileId(currentStat, record.id)
+  // A recorded download that passes its hashes stays the agent's, wherever its inode came from. But a
+  // complete file that has replaced an unfinished download is the user's.
+  const isOwn = complete
+    ? !isCopy || record.dirty || evidence.wasCompleteInResumeData
+    : holdsOnlyOwnWrites(facts, isCopy)
+  if (isOwn && isWritableRole(record.role) && !currentStat.isSymlink) return record.role as OwnershipDecision
   // Recognize an empty file that the agent created just before a crash, without recording it. The ledger then
   // has no record of the file, or still has the ID of an earlier, deleted file at that path.
-  const isOutdated =
-    record.id !== undefined && !matchesStoredFileId(currentStat, record.id) && facts.statInResumeData === null
+  const isOutdated = record.id !== undefined && isCopy && !facts.statInResumeData
   const isUnrecorded =
     (record.role === 'none' || isOutdated) &&
     facts.wasReservedBeforeRestart &&
@@ -92,22 +95,14 @@ export function decideFileOwnership(facts: FileOwnershipFacts): OwnershipDecisio
   return currentStat.sizeBytes === length && !evidence.hasFailingInteriorPiece ? 'adopted' : 'conflict'
 }
 
-/** True if the file is still the one that the agent was writing, and holds no data from another program. */
-function isStillOwnedByAgent({
-  record,
-  statInResumeData,
-  currentStat,
-  evidence,
-  lengthBytes,
-  mayOverwriteExisting,
-}: FileOwnershipFacts): boolean {
-  if (!isWritableRole(record.role) || currentStat.isSymlink || currentStat.sizeBytes > BigInt(lengthBytes))
-    return false
+/** True if an incomplete file is still the agent's download, and holds no data from another program. */
+function holdsOnlyOwnWrites(facts: FileOwnershipFacts, isCopy: boolean): boolean {
+  const { record, statInResumeData, currentStat, evidence, lengthBytes, mayOverwriteExisting } = facts
+  if (currentStat.sizeBytes > lengthBytes) return false
   // An imported file may have been edited before the import, by a program that kept its size and mtime.
   if (record.inherited && evidence.verifiedPieceLoss === 'proven' && !mayOverwriteExisting) return false
   if (isFileStatUnchanged(statInResumeData, currentStat)) return true
   const untouched = hasSameSizeAndMtime(statInResumeData, currentStat)
-  const isCopy = !matchesStoredFileId(currentStat, record.id)
   if (!untouched && isCopy && !evidence.hasVerifiedPiece) return false
   if (!untouched && (isCopy || !record.dirty || evidence.wasCompleteInResumeData))
     return (

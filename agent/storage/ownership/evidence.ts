@@ -122,8 +122,7 @@ export class FailedPieceAnalyzer {
   private hasNewSizeOrMtime(file: number): boolean {
     const { fileSet, resumeData, fileStats } = this.hashCheckResults
     return (
-      !fileSet.skippedFiles.has(file) &&
-      !hasSameSizeAndMtime(resumeData?.fileStats[file] ?? null, fileStats[file]!)
+      !fileSet.skippedFiles.has(file) && !hasSameSizeAndMtime(resumeData?.fileStats[file], fileStats[file]!)
     )
   }
 

@@ -6,7 +6,6 @@ import {
   directoryIdOf,
   earliestFileTimestampNs,
   type FileState,
-  type FileStatSnapshot,
   hasSameSize,
   hasSameSizeAndMtime,
   isFileStatUnchanged,
@@ -15,7 +14,7 @@ import {
 } from '../fs/file-state.ts'
 import type { FileLayout } from '../fs/layout.ts'
 import { FileGuard } from '../guard/guard.ts'
-import { isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
+import { type FileRecord, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { TorrentPathManager } from '../guard/paths.ts'
 import { haveIdenticalContent } from '../guard/registry.ts'
 import { hashPieces } from '../io/check.ts'
@@ -25,7 +24,7 @@ import type { DoubtedFileStats } from '../io/doubt.ts'
 import { TorrentFileSet } from '../io/file-set.ts'
 import type { ResumeData } from '../io/resume.ts'
 import { compareResumeDataWithFiles } from '../io/resume-check.ts'
-import { decideFileOwnership, type FileOwnershipFacts, type OwnershipDecision } from './decide.ts'
+import { decideFileOwnership, type FileHashEvidence, type OwnershipDecision } from './decide.ts'
 import { FailedPieceAnalyzer } from './evidence.ts'
 
 /** A torrent's data, and what is needed to check it. */
@@ -36,8 +35,8 @@ export type TorrentFilesContext = {
   readonly verifier: PieceVerifier
   /** The resume data, or null if there is none. */
   readonly resumeData: ResumeData | null
-  /** The files that the agent had created when the torrent was removed, if it is now added again. */
-  readonly leftoverStats?: readonly (FileStatSnapshot | null)[] | undefined
+  /** If an unfinished download is added again: its last resume data, for the files that the agent created. */
+  readonly leftover: ResumeData | null
   /** Replaces the stored resume data. */
   readonly saveResumeData: (state: ResumeData) => Promise<void>
   readonly signal: AbortSignal
@@ -101,69 +100,53 @@ export async function inspectTorrentFiles(
   data: TorrentFilesContext,
   options: InspectOptions = {},
 ): Promise<FileInspectionResult> {
-  const { layout, ledger, disk, resumeData } = data
-  const { files } = layout.contents
-  const isUnused = (file: number): boolean =>
-    files[file]?.padding === true || resumeData?.skippedFiles.has(file) === true
+  const { layout, ledger, resumeData } = data
   const fileStats = await statRegularFiles(
-    ledger.files.map((_, file) => (isUnused(file) ? null : ledger.pathOf(file))),
+    ledger.files.map((_, file) => (isNotStored(data, file) ? null : ledger.pathOf(file))),
   )
   const parts = fileStats[ledger.partsFileIndex]!
   if (parts !== null && !ownsPartsFile(data, parts)) fileStats[ledger.partsFileIndex] = null
-  const rootId = (await directoryIdOf(ledger.root)) ?? ''
-  const guard = new FileGuard(ledger, disk, rootId, fileStats)
-  const folder = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFiles)
+  const fileSet = await openFileSet(data, fileStats)
   const doubtedFiles = findDoubtedFiles(data, fileStats, options)
   // The rest of the inspection sees a doubted file as unchanged.
   const savedStats = resumeData?.fileStats.map((stat, file) => doubtedFiles.get(file)?.now ?? stat)
   const assumed = { ...data, resumeData: resumeData && { ...resumeData, fileStats: savedStats! } }
   const isUnwritten = unwrittenPieceTest(data, fileStats, options)
   try {
-    const {
-      have,
-      newlyVerified,
-      partial,
-      failed: actualHashByFailedPiece,
-    } = await hashChangedPieces(assumed, folder, fileStats, options, isUnwritten)
+    const { have, newlyVerified, partial, actualHashByFailedPiece } = await hashChangedPieces(
+      assumed,
+      fileSet,
+      fileStats,
+      options,
+      isUnwritten,
+    )
     // A failing piece that spans a doubted file can only be judged with all of that file's hashes.
     if (doubtedFiles.keys().some((file) => !layout.hasAllPiecesOfFile(file, have)))
       return await inspectTorrentFiles(data, { ...options, verifyLazily: false })
-    const knowsExpectedHash = data.verifier.knowsExpectedHash
     const reader = new FailedPieceAnalyzer({
-      fileSet: folder,
+      fileSet,
       fileStats,
       resumeData,
       have,
       actualHashByFailedPiece,
-      knowsExpectedHash,
+      knowsExpectedHash: data.verifier.knowsExpectedHash,
       isUnwritten,
       signal: data.signal,
     })
-    const facts = await gatherFileOwnershipFacts(assumed, reader, fileStats, options)
-    const filesWithVerifiedPieces = new Set(
-      facts.keys().filter((file) => facts.get(file)!.evidence.hasVerifiedPiece),
-    )
-    const verdicts = fileStats.map((now, file): FileOwnershipVerdict => {
-      if (now === null) return !isUnused(file) && fileHadVerifiedData(data, file) ? 'missing' : 'absent'
-      if (file === ledger.partsFileIndex) return 'created'
-      const known = facts.get(file)!
-      if (options.needsOwnershipDecision?.(file) === false || isUnchangedAdoptedFile(known, options))
-        return 'adopted'
-      return decideFileOwnership({ ...known, torrentHasVerifiedPiece: filesWithVerifiedPieces.size > 0 })
-    })
-    return {
-      fileStats,
-      verdicts,
-      filesWithVerifiedPieces,
-      filesToWrite: new Set(facts.keys().filter((file) => facts.get(file)!.evidence.hasFailingInteriorPiece)),
-      doubtedFiles,
-      have,
-      newlyVerified,
-      partial,
-    }
+    const judged = await judgeFiles(assumed, reader, fileStats, options)
+    return { ...judged, fileStats, doubtedFiles, have, newlyVerified, partial }
   } finally {
-    await folder.close()
+    await fileSet.close()
   }
+}
+
+/** Returns access to the files, whose metadata must stay as in `knownStats`. */
+export async function openFileSet(
+  { layout, ledger, disk, resumeData }: TorrentFilesContext,
+  knownStats: FileGuard['knownStats'],
+): Promise<TorrentFileSet> {
+  const guard = new FileGuard(ledger, disk, (await directoryIdOf(ledger.root)) ?? '', knownStats)
+  return new TorrentFileSet(layout, disk, guard, resumeData?.skippedFiles)
 }
 
 function findDoubtedFiles(
@@ -187,32 +170,32 @@ function findDoubtedFiles(
 }
 
 /**
- * Returns a test for the pieces of the agent's own files that are still holes: the resume data does not list
- * them, and either the mtime is as saved, or the agent crashed and had not recorded a write to their region.
+ * Returns a test for the pieces that are holes. They lie beyond the end of their file or in a skipped file.
+ * Or the resume data does not list them, and the agent knows each write to their file since it was saved.
  */
 function unwrittenPieceTest(
-  { layout, ledger, resumeData }: TorrentFilesContext,
+  { layout, ledger, resumeData, leftover }: TorrentFilesContext,
   states: readonly (FileState | null)[],
   { rehashAllFiles }: InspectOptions,
 ): (piece: number) => boolean {
-  if (rehashAllFiles || resumeData === null) return () => false
-  const isAccountedFor = (file: number): boolean => {
-    const stored = resumeData.skippedFiles.has(file) ? ledger.partsFileIndex : file
-    const [saved, now, { role, dirty, id }] = [
-      resumeData.fileStats[stored]!,
-      states[stored]!,
-      ledger.files[stored]!,
-    ]
-    if (now === null || !isWritableRole(role) || saved?.inode === 0n) return false
-    const hasCrashed = dirty === true && ledger.writtenRegions.size > 0 && matchesStoredFileId(now, id)
-    return hasCrashed || hasSameSizeAndMtime(saved, now)
-  }
+  const last = rehashAllFiles ? null : (resumeData ?? leftover)
+  const { files, pieceLengthBytes } = layout.contents
+  const mayBeWritten = (piece: number): boolean => ledger.writtenRegions.has(ledger.regionOf(piece))
   return (piece) => {
-    if (hasBit(resumeData.have, piece) || resumeData.partial.has(piece)) return false
-    const files = layout.filesOverlappingPiece(piece)
-    return (
-      files.length === 1 && !ledger.writtenRegions.has(ledger.regionOf(piece)) && isAccountedFor(files[0]!)
-    )
+    const [file, next] = layout.filesOverlappingPiece(piece)
+    if (file === undefined || next !== undefined) return false
+    const [saved, now, { role, dirty, id }] = [last?.fileStats[file], states[file]!, ledger.files[file]!]
+    if (now === null) return !hasBit(resumeData!.have, piece)
+    const size = Number(now.sizeBytes)
+    const endPiece = Math.ceil((files[file]!.offsetBytes + size) / pieceLengthBytes)
+    if (piece >= endPiece) return true
+    if (!last || hasBit(last.have, piece) || last.partial.has(piece) || mayBeWritten(piece)) return false
+    if (!isWritableRole(role) || saved?.inode === 0n) return !resumeData && isFileStatUnchanged(saved, now)
+    // Any other size shows that a program has rewritten the file since the crash.
+    const isOwnSize =
+      hasSameSize(saved, now) || size === files[file]!.lengthBytes || mayBeWritten(endPiece - 1)
+    const hasCrashed = dirty && ledger.writtenRegions.size > 0 && matchesStoredFileId(now, id)
+    return (hasCrashed && isOwnSize) || hasSameSizeAndMtime(saved, now)
   }
 }
 
@@ -234,11 +217,10 @@ export async function recordOwnershipInLedger(
     else if (verdict !== 'missing' && verdict !== 'absent' && verdict !== 'changed') {
       const now = fileStats[file]!
       const mayBeTorn = (): boolean =>
-        !isFileStatUnchanged(resumeData?.fileStats[file] ?? null, now) &&
+        !isFileStatUnchanged(resumeData?.fileStats[file], now) &&
         disk.registry.findOtherWriterOfFile(ledger, file, now) !== undefined
       if (isWritableRole(verdict) && mayBeTorn()) ledger.updateFileRecord(file, { dirty: true })
-      const isInherited =
-        verdict === 'adopted' && isFileStatUnchanged(ledger.inherited.get(file) ?? null, now)
+      const isInherited = verdict === 'adopted' && isFileStatUnchanged(ledger.inherited.get(file), now)
       ledger.updateFileRecord(file, { role: verdict, id: now.inodeAndBirthTime })
       if (isInherited) ledger.updateFileRecord(file, { role: 'created', inherited: true })
     }
@@ -249,27 +231,9 @@ export async function recordOwnershipInLedger(
   await ledger.writeSnapshotIfChanged()
 }
 
-/**
- * True for a preexisting file that an earlier inspection accepted as read-only data and that is unchanged.
- */
-function isUnchangedAdoptedFile(
-  {
-    record,
-    lengthBytes,
-    statInResumeData,
-    currentStat,
-    evidence,
-  }: Pick<FileOwnershipFacts, 'record' | 'lengthBytes' | 'statInResumeData' | 'currentStat' | 'evidence'>,
-  { rehashAllFiles }: InspectOptions,
-): boolean {
-  const matches = currentStat.sizeBytes === BigInt(lengthBytes) && !evidence.hasFailingInteriorPiece
-  return (
-    record.role === 'adopted' &&
-    rehashAllFiles !== true &&
-    matches &&
-    isFileStatUnchanged(statInResumeData, currentStat)
-  )
-}
+/** True for a pad file, and for a skipped file that the agent has not created. */
+const isNotStored = ({ layout, resumeData }: TorrentFilesContext, file: number) =>
+  layout.contents.files[file]?.padding || resumeData?.skippedFiles.has(file)
 
 function ownsPartsFile({ ledger, resumeData }: TorrentFilesContext, now: FileState): boolean {
   const { role, id } = ledger.files[ledger.partsFileIndex]!
@@ -280,8 +244,9 @@ function ownsPartsFile({ ledger, resumeData }: TorrentFilesContext, now: FileSta
 }
 
 /** True if the file was published or held verified pieces, so that its absence means that data was lost. */
-function fileHadVerifiedData({ layout, ledger, resumeData }: TorrentFilesContext, file: number): boolean {
-  if (file === ledger.partsFileIndex) return false
+function fileHadVerifiedData(data: TorrentFilesContext, file: number): boolean {
+  const { layout, ledger, resumeData } = data
+  if (file === ledger.partsFileIndex || isNotStored(data, file)) return false
   if (ledger.files[file]!.role === 'published') return true
   return resumeData !== null && layout.hasAnyPieceOfFile(file, resumeData.have)
 }
@@ -290,13 +255,9 @@ async function hashChangedPieces(
   { layout, ledger, disk, verifier, resumeData, signal, progress }: TorrentFilesContext,
   fileSet: TorrentFileSet,
   states: readonly (FileState | null)[],
-  { rehashAllFiles, hashingStartedAtMs = null, needsOwnershipDecision }: InspectOptions,
+  { rehashAllFiles, hashingStartedAtMs, needsOwnershipDecision }: InspectOptions,
   isUnwritten: (piece: number) => boolean,
-): Promise<
-  Pick<FileInspectionResult, 'have' | 'newlyVerified' | 'partial'> & {
-    readonly failed: Map<number, string>
-  }
-> {
+) {
   const trusted = resumeData && {
     ...resumeData,
     fileStats: resumeData.fileStats.map((stat, file) =>
@@ -305,13 +266,13 @@ async function hashChangedPieces(
   }
   const { trustedPieces, partial, piecesToHash } = compareResumeDataWithFiles(layout, trusted, states)
   const newlyVerified = new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
-  const failed = new Map<number, string>()
+  const actualHashByFailedPiece = new Map<number, string>()
   if (
-    hashingStartedAtMs !== null &&
+    hashingStartedAtMs &&
     states.every((now) => now === null || now.ctimeNs < earliestFileTimestampNs(hashingStartedAtMs))
   ) {
     for (const piece of piecesToHash) setBit(trustedPieces, piece)
-    return { have: trustedPieces, newlyVerified, partial, failed }
+    return { have: trustedPieces, newlyVerified, partial, actualHashByFailedPiece }
   }
   const pieceIndexes = piecesToHash.filter(
     (piece) =>
@@ -324,7 +285,7 @@ async function hashChangedPieces(
       setBit(trustedPieces, piece)
       setBit(newlyVerified, piece)
       partial.delete(piece)
-    } else if (hash !== null) failed.set(piece, hash.toBase64())
+    } else if (hash !== null) actualHashByFailedPiece.set(piece, hash.toBase64())
     progress(++count, pieceIndexes.length)
   }
   await hashPieces({
@@ -336,75 +297,78 @@ async function hashChangedPieces(
     onHashed: onHash,
   })
   signal.throwIfAborted()
-  return { have: trustedPieces, newlyVerified, partial, failed }
+  return { have: trustedPieces, newlyVerified, partial, actualHashByFailedPiece }
 }
 
-/** Collects the metadata and hash check results that determine who owns each existing file of the torrent. */
-async function gatherFileOwnershipFacts(
+/** Decides what the torrent may do with each file, from its metadata, its hashes and its other users. */
+async function judgeFiles(
   data: TorrentFilesContext,
   reader: FailedPieceAnalyzer,
   states: readonly (FileState | null)[],
   options: InspectOptions,
-): Promise<Map<number, FileOwnershipFacts>> {
-  const { layout, ledger, disk, resumeData } = data
-  const overwrite = options.overwrite || options.onConflict === 'repair'
-  const facts = new Map<number, FileOwnershipFacts>()
+) {
+  const { layout, ledger, disk, resumeData, leftover } = data
+  const { files } = layout.contents
+  const { onConflict, rehashAllFiles, needsOwnershipDecision = () => true } = options
+  const overwrite = options.overwrite || onConflict === 'repair'
+  const paths = new TorrentPathManager(ledger, disk.registry)
+  const evidenceByFile = new Map<number, FileHashEvidence>()
+  const [filesWithVerifiedPieces, filesToWrite] = [new Set<number>(), new Set<number>()]
   /** Incomplete files that the agent may write to, unless another torrent uses them. */
   const candidates = new Map<number, FileState>()
-  for (const [file, { lengthBytes }] of layout.contents.files.entries()) {
-    const currentStat = states[file]!
-    if (currentStat === null) continue
-    const stamp = resumeData?.fileStats[file] ?? null
-    const summary = await reader.hashEvidenceForFile(file, false)
-    const record = ledger.files[file]!
-    const known = { record, lengthBytes, statInResumeData: stamp, currentStat, evidence: summary }
+  for (const [file, { lengthBytes }] of files.entries()) {
+    const [now, record] = [states[file]!, ledger.files[file]!]
+    if (now === null) continue
+    let evidence = await reader.hashEvidenceForFile(file, false)
+    const isStillAdopted = record.role === 'adopted' && !rehashAllFiles && !evidence.hasFailingInteriorPiece
     const isSettled =
       !overwrite &&
-      ((isWritableRole(record.role) && isFileStatUnchanged(stamp, currentStat)) ||
-        isUnchangedAdoptedFile(known, options))
-    const read = !isSettled && record.role !== 'published' && options.needsOwnershipDecision?.(file) !== false
-    const evidence = read && summary.hasFailingPiece ? await reader.hashEvidenceForFile(file, true) : summary
-    facts.set(file, {
-      ...known,
-      record: ownOrCoWriterFileRecord(data, file, currentStat, evidence),
-      evidence,
-      isWritableAndUnshared: false,
-      torrentHasVerifiedPiece: false,
-      wasReservedBeforeRestart: ledger.isUncheckedSinceLoad,
-      mayOverwriteExisting: false,
-    })
-    const isComplete = !evidence.hasFailingPiece && currentStat.sizeBytes === BigInt(lengthBytes)
-    const isPlain = !currentStat.isSymlink && (currentStat.mode & 0o222) !== 0
-    if (read && !isComplete && isPlain) candidates.set(file, currentStat)
+      (isWritableRole(record.role) || isStillAdopted) &&
+      isFileStatUnchanged(resumeData?.fileStats[file], now)
+    const isComplete = !evidence.hasFailingPiece && now.sizeBytes === BigInt(lengthBytes)
+    if (!isComplete && !isSettled && record.role !== 'published' && needsOwnershipDecision(file)) {
+      evidence = await reader.hashEvidenceForFile(file, true)
+      if (!now.isSymlink && (now.mode & 0o222) !== 0 && (await paths.mayWrite(record)))
+        candidates.set(file, now)
+    }
+    evidenceByFile.set(file, evidence)
+    if (evidence.hasVerifiedPiece) filesWithVerifiedPieces.add(file)
+    if (evidence.hasFailingInteriorPiece) filesToWrite.add(file)
   }
-  const users = await disk.registry.otherTorrentsUsingFiles(ledger, candidates)
-  const paths = new TorrentPathManager(ledger, disk.registry)
-  for (const [file, now] of candidates) {
-    if (!(await paths.mayWrite(ledger.files[file]!))) continue
-    const [known, others] = [facts.get(file)!, users.get(file) ?? []]
-    const isUnshared = others.length === 0 && now.hardLinkCount === 1n
-    // A repair may also change the file's other hard links, and torrents that need the same repair.
+  const users = await disk.registry.otherTorrentsUsingFiles(ledger, candidates, true)
+  const verdicts = states.map((now, file): FileOwnershipVerdict => {
+    if (now === null) return fileHadVerifiedData(data, file) ? 'missing' : 'absent'
+    if (file === ledger.partsFileIndex) return 'created'
+    if (!needsOwnershipDecision(file)) return 'adopted'
+    const [evidence, others] = [evidenceByFile.get(file)!, users.get(file) ?? []]
+    const record = ownOrCoWriterFileRecord(data, file, now, evidence)
+    const isFree = candidates.has(file) && others.length === 0
+    const isLeftover = record.role === 'none' && isFileStatUnchanged(leftover?.fileStats[file], now)
+    if (isLeftover && (isFree || !evidence.hasFailingPiece)) return 'created'
+    const isWritableAndUnshared = isFree && now.hardLinkCount === 1n
+    // A repair may also change unpublished hard links, and the files of torrents that need the same repair.
     const isRepair =
-      options.onConflict === 'repair' &&
-      known.evidence.hasVerifiedPiece &&
+      onConflict === 'repair' &&
+      candidates.has(file) &&
+      evidence.hasVerifiedPiece &&
       others.every(
         (other) =>
           other.ledger.files[other.file]!.role !== 'published' &&
           haveIdenticalContent(layout.contents, other.ledger.contents),
       )
-    facts.set(file, {
-      ...known,
-      isWritableAndUnshared: isUnshared,
-      mayOverwriteExisting: (overwrite && isUnshared) || isRepair,
+    return decideFileOwnership({
+      record,
+      lengthBytes: files[file]!.lengthBytes,
+      statInResumeData: resumeData?.fileStats[file],
+      currentStat: now,
+      evidence,
+      isWritableAndUnshared,
+      torrentHasVerifiedPiece: filesWithVerifiedPieces.size > 0,
+      wasReservedBeforeRestart: ledger.isUncheckedSinceLoad,
+      mayOverwriteExisting: (overwrite && isWritableAndUnshared) || isRepair,
     })
-  }
-  for (const [file, known] of facts) {
-    const left = data.leftoverStats?.[file] ?? null
-    const isFree = !known.evidence.hasFailingPiece || (candidates.has(file) && !users.has(file))
-    if (known.record.role === 'none' && isFree && isFileStatUnchanged(left, known.currentStat))
-      facts.set(file, { ...known, record: { role: 'created' }, statInResumeData: left })
-  }
-  return facts
+  })
+  return { verdicts, filesWithVerifiedPieces, filesToWrite }
 }
 
 /**
@@ -415,16 +379,16 @@ function ownOrCoWriterFileRecord(
   data: TorrentFilesContext,
   file: number,
   now: FileState,
-  evidence: FileOwnershipFacts['evidence'],
-): FileOwnershipFacts['record'] {
+  evidence: FileHashEvidence,
+): FileRecord {
   const { ledger, disk } = data
   const record = ledger.files[file]!
   // The file came from another torrent, which may have left unverified blocks in it, so mark it as dirty.
-  if (isWritableRole(record.role) && isFileStatUnchanged(ledger.inherited.get(file) ?? null, now))
+  if (isWritableRole(record.role) && isFileStatUnchanged(ledger.inherited.get(file), now))
     return { ...record, dirty: true }
   const joinsWriters =
     isWritableRole(record.role) || (evidence.hasFailingPiece && record.role !== 'published')
-  const mayHaveCoWriter = joinsWriters && !isFileStatUnchanged(data.resumeData?.fileStats[file] ?? null, now)
+  const mayHaveCoWriter = joinsWriters && !isFileStatUnchanged(data.resumeData?.fileStats[file], now)
   const coWriter = mayHaveCoWriter ? disk.registry.findOtherWriterOfFile(ledger, file, now) : undefined
   return coWriter === undefined ? record : { ...coWriter.files[file]!, dirty: true }
 }

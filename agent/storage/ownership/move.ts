@@ -220,7 +220,7 @@ async function relocateFiles(
         ? inspection.fileStats[file]
         : fileStats[file]
       const isTrusted =
-        action !== 'detach' && isFileStatUnchanged(known ?? null, await statRegularFile(ledger.pathOf(file)))
+        action !== 'detach' && isFileStatUnchanged(known, await statRegularFile(ledger.pathOf(file)))
       const copied = await mover.performStepReportIfCopied(step)
       if (isTrusted) fileStats[file] = await statRegularFile(ledger.pathOf(file))
       if (copied && isFileComplete(data, inspection, file)) unverifiedFiles.add(file)

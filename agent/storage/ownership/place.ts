@@ -259,19 +259,17 @@ const missingDirectoryError = (root: string): DataUnavailableError =>
 function throwIfFilesAreUnusable(
   { ledger, resumeData }: TorrentFilesContext,
   { verdicts, fileStats }: FileInspectionResult,
-  options: PrepareFilesOptions,
+  { published, rehashAllFiles, isFileWanted }: PrepareFilesOptions,
 ): void {
-  const { published, rehashAllFiles, isFileWanted } = options
   const filesWithVerdict = (wanted: string): number[] =>
     [...verdicts.keys()].filter((file) => verdicts[file] === wanted)
   const describe = (files: readonly number[]): string =>
     ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
   const unavailable = (message: string, files: readonly number[]): DataUnavailableError => {
     const watched = files.slice(0, MAX_UNAVAILABLE_FILES_TO_WATCH)
-    const paths = watched.map((file) => ledger.pathOf(file))
     return new DataUnavailableError(
       message,
-      paths,
+      watched.map((file) => ledger.pathOf(file)),
       watched.map((file) => fileStats[file]!),
     )
   }
@@ -294,13 +292,10 @@ function throwIfFilesAreUnusable(
   // In the error, prefer the published files whose size or timestamps changed. Others may fail their hash
   // check only because they share a piece with those.
   const failing = filesWithVerdict('changed')
-  const edited = failing.filter(
-    (file) => !hasSameSizeAndMtime(resumeData?.fileStats[file] ?? null, fileStats[file]!),
-  )
-  const touched = failing.filter(
-    (file) => !isFileStatUnchanged(resumeData?.fileStats[file] ?? null, fileStats[file]!),
-  )
-  const changed = [edited, touched].find((files) => files.length > 0) ?? failing
+  const changed =
+    [hasSameSizeAndMtime, isFileStatUnchanged]
+      .map((matches) => failing.filter((file) => !matches(resumeData?.fileStats[file], fileStats[file])))
+      .find((files) => files.length > 0) ?? failing
   if (changed.length > 0)
     throw unavailable(
       `the torrent's files have changed since it was published: ${describe(changed)}. Restore them, or remove the torrent and publish them again`,

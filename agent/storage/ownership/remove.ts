@@ -61,6 +61,9 @@ export async function deleteFiles(
   })
   const checkedDirectories = new Map<string, ReturnType<typeof checkDirectory>>()
   for (const [file, state] of inspection.fileStats.entries()) {
+    // The inspection also recognizes a copy of the parts file.
+    if (state && file === ledger.partsFileIndex)
+      ledger.updateFileRecord(file, { id: state.inodeAndBirthTime })
     if (state === null || file === ledger.partsFileIndex) continue
     const [record, path, others] = [ledger.files[file]!, ledger.pathOf(file), users.get(file) ?? []]
     const created = inspection.verdicts[file] === 'created'
@@ -89,16 +92,18 @@ export async function deleteFiles(
         (await disk.registry.boundary.accessZoneOf(target)) === 'allowed'
       )
         doomed.push([target, state])
+      else if (state.isSymlink && others.length === 0) kept.push({ path: target, reason: 'symlink' })
       if (isExplicit) vacated.push(record)
     }
   }
   const results = await disk.hashPool.runFileTask('delete', doomed)
-  for (const [i, [path]] of doomed.entries()) if (!results[i]) kept.push({ path, reason: 'modified' })
+  for (const [i, [path]] of doomed.entries())
+    if (results[i] !== true) kept.push({ path, reason: results[i] ? 'readonly' : 'modified' })
   const deleted = results.filter((result) => result === true).length
   const error = results.find((result) => result instanceof Error) ?? null
   for (const newOwner of newOwners) await newOwner.writeSnapshotIfChanged()
   await deletePartsFile(ledger)
-  const isAllGone = deleted > 0 && kept.length === 0 && error === null
+  const isAllGone = deleted > 0 && kept.length === 0
   await paths.removeEmptyDirectories(
     isAllGone ? vacated.concat(await deletePaddingFiles(ledger, paths, ledger.files)) : vacated,
   )

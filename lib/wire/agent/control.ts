@@ -552,7 +552,7 @@ export type KeptFile = {
    * | outside     | A symbolic link leads out of the directories that the agent may change.  |
    * | unreachable | `path` is the torrent's directory, which is missing.                     |
    * | symlink     | The file is behind a symbolic link.                                      |
-   * | readonly    | A move cannot delete the source, because its directory is read-only.     |
+   * | readonly    | The file cannot be deleted, because its directory is read-only.          |
    * | duplicate   | The target of a move already had the same bytes.                         |
    */
   readonly reason:

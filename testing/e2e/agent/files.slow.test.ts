@@ -111,6 +111,17 @@ async function withMount(t: TestContext, source: string[], path: string, body: (
   }
 }
 
+test('a file that cannot be deleted is reported as kept', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  const folder = f.downloadPath('a')
+  await f.addAndDownload(torrent, { folder })
+  await withMount(t, ['-o', 'bind,ro', folder], folder, async () => {
+    await assert.rejects(f.removeWithData(torrent), /not all of its files: EROFS/)
+    const { keptFiles } = (await f.client.request({ command: 'list' })).agent
+    assert.deepEqual(keptFiles, [{ path: join(folder, 'film.mkv'), reason: 'readonly' }])
+  })
+})
+
 test('a move to a second mount of the same directory changes nothing', async (t) => {
   const [f, torrent] = [await Fixture.startWithFiles(t), twoFileTorrent()]
   await f.addAndDownload(torrent, { folder: f.downloadPath('a') })

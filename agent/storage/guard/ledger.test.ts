@@ -1,0 +1,50 @@
+// Tests that the ownership ledger survives its own encoding, as a snapshot and as appended changes.
+
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { makeTempDir } from '../../test/running-agent.case.ts'
+import { TEST_TORRENT_METADATA } from '../sim/restarts.ts'
+import { type FileRecord, OwnershipLedger } from './ledger.ts'
+
+const name = fc
+  .string({ unit: fc.constantFrom(...'a.:"\\ \n\r\u2028é\u{1f600}', '\ud800'), minLength: 1 })
+  .map((text) => `${text}_`)
+const root = name.map((text) => `/${text}`)
+const id = fc.bigInt(-(2n ** 63n), 2n ** 64n).map((inode) => `${inode}:0`)
+const role = fc.constantFrom('none', 'created', 'resumed', 'overwrite', 'adopted', 'published')
+const flag = fc.boolean()
+const transfer = fc.record({ root, path: name, copy: fc.record({ id, role, source: id }) })
+// The type makes a new field of the record a compile error here.
+const fields: Record<keyof FileRecord, fc.Arbitrary<unknown>> = {
+  ...{ root, path: name, role, id, transfer, ownedTarget: root },
+  ...{ dirty: flag, inherited: flag, differs: flag, mayWriteLinks: flag },
+}
+const record = fc.record(fields, { requiredKeys: ['root', 'path', 'role'] }) as fc.Arbitrary<FileRecord>
+const change = fc.record({ file: fc.nat(3), record, directory: root, piece: fc.nat(2 ** 31) })
+
+test('loads every ledger as it was saved', async (t) => {
+  const path = join(await makeTempDir(t), 'ledger')
+  const stateOf = ({ root, files, directories, writtenRegions }: OwnershipLedger) =>
+    structuredClone({ root, files, directories, writtenRegions })
+  const property = fc.asyncProperty(root, fc.array(change, { minLength: 1 }), async (root, changes) => {
+    const ledger = new OwnershipLedger(TEST_TORRENT_METADATA, path)
+    ledger.setTentativePaths(root, ['a', 'b', 'c'], 'none')
+    ledger.hasFinalPaths = true
+    await ledger.writeSnapshotIfChanged()
+    for (const { file, record, directory, piece } of changes) {
+      ledger.updateFileRecord(file, record)
+      ledger.recordCreatedDirectory(directory)
+      await ledger.recordWrite(piece)
+    }
+    for (const write of ['writePendingChanges', 'writeSnapshotIfChanged'] as const) {
+      await ledger[write]()
+      const loaded = new OwnershipLedger(TEST_TORRENT_METADATA, path)
+      await loaded.load()
+      assert.deepEqual(stateOf(loaded), stateOf(ledger))
+    }
+    await ledger.delete()
+  })
+  await fc.assert(property, { numRuns: 20 })
+})
