@@ -19,7 +19,7 @@ const transfer = fc.record({ root, path: name, copy: fc.record({ id, role, sourc
 // The type makes a new field of the record a compile error here.
 const fields: Record<keyof FileRecord, fc.Arbitrary<unknown>> = {
   ...{ root, path: name, role, id, transfer, ownedTarget: root },
-  ...{ dirty: flag, inherited: flag, differs: flag, mayWriteLinks: flag },
+  ...{ dirty: flag, inherited: flag, differs: flag, mayWriteLinks: flag, wasDownloaded: flag },
 }
 const record = fc.record(fields, { requiredKeys: ['root', 'path', 'role'] }) as fc.Arbitrary<FileRecord>
 const change = fc.record({ file: fc.nat(3), record, directory: root, piece: fc.nat(2 ** 31) })

@@ -65,6 +65,11 @@ const StoredFileRecord = v.object({
    * torrent's.
    */
   inherited: v.optional(v.boolean()),
+  /**
+   * True for a finished download that counts as adopted, because it has changed and shares a failing piece
+   * with another file. It is the agent's again when all of its pieces pass.
+   */
+  wasDownloaded: v.optional(v.boolean()),
   /** True if the file differs from the torrent, and waits for the user to choose a repair or a copy. */
   differs: v.optional(v.boolean()),
   /** True if the user chose to repair the file although it has other hard links. */

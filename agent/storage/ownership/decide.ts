@@ -84,7 +84,8 @@ export function decideFileOwnership(facts: FileOwnershipFacts): OwnershipDecisio
     facts.wasReservedBeforeRestart &&
     currentStat.sizeBytes === 0n &&
     !currentStat.isSymlink
-  if (complete) return isUnrecorded ? 'created' : 'adopted'
+  if (complete)
+    return isUnrecorded || (record.wasDownloaded && !currentStat.isSymlink) ? 'created' : 'adopted'
   if (facts.mayOverwriteExisting) return record.role === 'created' ? 'created' : 'overwrite'
   if (currentStat.sizeBytes > length) return 'conflict'
   if (isUnrecorded && isWritableAndUnshared) return 'created'

@@ -201,28 +201,37 @@ function unwrittenPieceTest(
 
 /** Stores each file's new ownership role in the ledger. A file with conflicting data gets the role `none`. */
 export async function recordOwnershipInLedger(
-  { ledger, disk, resumeData }: TorrentFilesContext,
+  { layout, ledger, disk, resumeData }: TorrentFilesContext,
   { fileStats, verdicts, doubtedFiles }: FileInspectionResult,
 ): Promise<void> {
   for (const [file, verdict] of verdicts.entries()) {
+    const [now, { role, differs, wasDownloaded }] = [fileStats[file]!, ledger.files[file]!]
+    const update = (change: Partial<FileRecord>): void => ledger.updateFileRecord(file, change)
     // An undecided file keeps its record, so that it is the agent's again if the user restores it.
-    if (doubtedFiles.has(file) || ledger.files[file]!.differs) continue
+    if (doubtedFiles.has(file) || differs) continue
     if (verdict === 'conflict')
-      ledger.updateFileRecord(file, {
+      update({
         role: 'none',
         id: undefined,
         dirty: undefined,
         mayWriteLinks: undefined,
+        wasDownloaded: undefined,
       })
     else if (verdict !== 'missing' && verdict !== 'absent' && verdict !== 'changed') {
-      const now = fileStats[file]!
-      const mayBeTorn = (): boolean =>
+      // Another torrent may have left a half-written piece.
+      if (
+        isWritableRole(verdict) &&
         !isFileStatUnchanged(resumeData?.fileStats[file], now) &&
-        disk.registry.findOtherWriterOfFile(ledger, file, now) !== undefined
-      if (isWritableRole(verdict) && mayBeTorn()) ledger.updateFileRecord(file, { dirty: true })
-      const isInherited = verdict === 'adopted' && isFileStatUnchanged(ledger.inherited.get(file), now)
-      ledger.updateFileRecord(file, { role: verdict, id: now.inodeAndBirthTime })
-      if (isInherited) ledger.updateFileRecord(file, { role: 'created', inherited: true })
+        disk.registry.findOtherWriterOfFile(ledger, file, now)
+      )
+        update({ dirty: true })
+      const isSuspect =
+        verdict === 'adopted' &&
+        (wasDownloaded ||
+          (role === 'created' && resumeData && layout.hasAllPiecesOfFile(file, resumeData.have)))
+      update({ role: verdict, id: now.inodeAndBirthTime, wasDownloaded: isSuspect || undefined })
+      if (verdict === 'adopted' && isFileStatUnchanged(ledger.inherited.get(file), now))
+        update({ role: 'created', inherited: true })
     }
   }
   ledger.inherited.clear()

@@ -43,9 +43,10 @@ export async function deleteFiles(
     ledger.setTentativePaths(root, await preferredFilePaths(ledger.contents, root, options), 'none')
   await recoverInterruptedTransfers(ledger)
   const mayDelete = (file: number): boolean => {
-    const { role, ownedTarget } = ledger.files[file]!
+    const { role, ownedTarget, wasDownloaded } = ledger.files[file]!
     const mayBeOwn =
-      ledger.hasFinalPaths && (role === 'created' || role === 'none' || ownedTarget !== undefined)
+      ledger.hasFinalPaths &&
+      (role === 'created' || role === 'none' || wasDownloaded || ownedTarget !== undefined)
     return !published && (isExplicit || mayBeOwn)
   }
   const inspection = await inspectTorrentFiles(data, { needsOwnershipDecision: mayDelete })

@@ -66,6 +66,19 @@ export function testDeletedFiles(start: Start): void {
       assert.deepEqual(fs.readdirSync(f.downloadDir), [])
     })
 
+  test('as its own files, after a file that was missing from a copy has been downloaded again', async (t) => {
+    const [f, torrent] = [await start(t), twoFileTorrent()]
+    await f.addAndDownload(torrent)
+    await f.stopAgent()
+    fs.rmSync(f.downloadPath('album/one.flac'))
+    replaceWithCopy(f.downloadPath('album'), '-r')
+    await f.restartAgent()
+    assert.equal((await f.runAndWaitForCheck('verify', torrent)).state, 'downloading')
+    await f.fetchFromSeeder(torrent)
+    await f.removeWithData(torrent)
+    f.assertExactFiles({})
+  })
+
   test('of a torrent that was added paused while there is an incomplete directory', async (t) => {
     const torrent = twoFileTorrent()
     const f = await start(t, fileContentsByPath(torrent))
