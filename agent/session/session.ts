@@ -354,7 +354,7 @@ export class Session {
     const lengths = new Set(entries.flatMap(lengthsOf))
     for (const other of this.torrents.values()) {
       const files = other.fileManager
-      if (files?.ledger.hasFinalPaths !== false || !other.record.paused) continue
+      if (files?.ledger.files.length !== 0) continue
       if (
         lengthsOf(other).some((length) => lengths.has(length)) &&
         (await files.isNameTakenIn(await files.folderToCheck()))

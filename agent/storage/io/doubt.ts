@@ -31,7 +31,7 @@ export class DoubtedFiles {
     const { layout, fileGuard } = options.fileSet
     this.options = options
     this.files = files
-    const isCurrent = progress !== undefined && this.fingerprint().equals(progress.fingerprint)
+    const isCurrent = progress && this.fingerprint().equals(progress.fingerprint)
     this.passedPieces = isCurrent
       ? progress.pieces
       : new Uint8Array(files.size && Math.ceil(layout.contents.piecesCount / 8))

@@ -7,8 +7,8 @@ import type { FileRange } from '../fs/layout.ts'
 import { DataUnavailableError } from '../guard/errors.ts'
 import { isWritableRole } from '../guard/ledger.ts'
 import type { TorrentFileSet } from '../io/file-set.ts'
-import type { ResumeData } from '../io/resume.ts'
 import type { FileHashEvidence } from './decide.ts'
+import type { TorrentFilesContext } from './inspect.ts'
 
 /** The memory page size. An interrupted write ends at a page boundary of the file, or at a block boundary. */
 const MEMORY_PAGE_BYTES = 4096
@@ -19,19 +19,15 @@ const ZEROS = Buffer.alloc(READ_CHUNK_BYTES)
 /** What one file's part of a piece contains: only zeros, data with all-zero pages, or data in every page. */
 type RangeDataDensity = 'zeros' | 'gaps' | 'dense'
 
-export type HashCheckResults = {
+type HashCheckResults = TorrentFilesContext & {
   readonly fileSet: TorrentFileSet
   readonly fileStats: readonly (FileState | null)[]
-  readonly resumeData: ResumeData | null
   /** Bitfield of the pieces that pass their hash check, high bit first. */
   readonly have: Uint8Array
   /** The actual hash of each piece that was read completely but failed its hash check. */
   readonly actualHashByFailedPiece: ReadonlyMap<number, string>
-  /** False for a v2 piece whose expected hash has not arrived yet. */
-  readonly knowsExpectedHash: (piece: number) => boolean
   /** True for a piece that was not hashed, because nothing can have been written to it. */
   readonly isUnwritten: (piece: number) => boolean
-  readonly signal: AbortSignal
 }
 
 export class FailedPieceAnalyzer {
@@ -56,7 +52,7 @@ export class FailedPieceAnalyzer {
    * to tell unwritten zeros and interrupted writes from another program's data.
    */
   async hashEvidenceForFile(file: number, read: boolean): Promise<FileHashEvidence> {
-    const { fileSet, fileStats, resumeData, have, actualHashByFailedPiece, knowsExpectedHash, signal } =
+    const { layout, ledger, verifier, fileStats, resumeData, have, actualHashByFailedPiece, signal } =
       this.hashCheckResults
     const evidence: FileHashEvidence = {
       hasVerifiedPiece: false,
@@ -68,7 +64,7 @@ export class FailedPieceAnalyzer {
       hasDataNotInResumeData: false,
       hasDataFromOtherProgram: false,
     }
-    for (const piece of fileSet.layout.piecesOfFile(file)) {
+    for (const piece of layout.piecesOfFile(file)) {
       const wasSaved = resumeData !== null && hasBit(resumeData.have, piece)
       evidence.wasCompleteInResumeData &&= wasSaved
       if (hasBit(have, piece)) {
@@ -77,9 +73,9 @@ export class FailedPieceAnalyzer {
       }
       evidence.hasFailingPiece = true
       // A v2 piece whose expected hash has not arrived yet is no evidence that the file differs.
-      const known = knowsExpectedHash(piece)
+      const known = verifier.knowsExpectedHash(piece)
       const ranges = this.fileRangesOf(piece)
-      if (known && (ranges.length === 1 || fileSet.fileGuard.ledger.files[file]!.differs))
+      if (known && (ranges.length === 1 || ledger.files[file]!.differs))
         evidence.hasFailingInteriorPiece = true
       // If this file's size and mtime are unchanged, a change to an adjacent file explains why a piece that
       // spans both fails.
@@ -114,7 +110,7 @@ export class FailedPieceAnalyzer {
    * piece that spans several files fails.
    */
   private isWrittenByAgent(file: number): boolean {
-    const { role, id } = this.hashCheckResults.fileSet.fileGuard.ledger.files[file]!
+    const { role, id } = this.hashCheckResults.ledger.files[file]!
     const state = this.hashCheckResults.fileStats[file]!
     return isWritableRole(role) && state !== null && matchesStoredFileId(state, id)
   }
@@ -127,13 +123,13 @@ export class FailedPieceAnalyzer {
   }
 
   private fileRangesOf(piece: number): FileRange[] {
-    const { layout } = this.hashCheckResults.fileSet
+    const { layout } = this.hashCheckResults
     return layout.splitRangeByFile(piece * layout.contents.pieceLengthBytes, layout.pieceBytes(piece))
   }
 
   /** True if the agent's own writes can leave the file with its current size. */
   private couldAgentWritesGiveSize(file: number): boolean {
-    const { files, pieceLengthBytes } = this.hashCheckResults.fileSet.layout.contents
+    const { files, pieceLengthBytes } = this.hashCheckResults.layout.contents
     const { offsetBytes, lengthBytes } = files[file]!
     const size = Number(this.hashCheckResults.fileStats[file]!.sizeBytes)
     const inPiece = (offsetBytes + size) % pieceLengthBytes
@@ -158,7 +154,7 @@ export class FailedPieceAnalyzer {
    * Otherwise `bytes` is filled with ones, so that the file is not mistaken for an empty one.
    */
   private handleReadError(file: number, bytes: Buffer, { syscall, message }: NodeJS.ErrnoException): void {
-    const { ledger } = this.hashCheckResults.fileSet.fileGuard
+    const { ledger } = this.hashCheckResults
     const path = ledger.pathOf(file)
     if (syscall !== undefined && ledger.files[file]!.role !== 'none')
       throw new DataUnavailableError(

@@ -101,7 +101,7 @@ export async function inspectImportedFiles(
     skippedFiles: new Set(),
     unverifiedFiles: new Set(),
   }
-  const existingFileCount = states.filter((state) => state !== null).length
+  const existingFileCount = states.filter(Boolean).length
   return {
     root,
     records: ledger.files,

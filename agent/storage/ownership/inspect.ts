@@ -104,8 +104,8 @@ export async function inspectTorrentFiles(
   const fileStats = await statRegularFiles(
     ledger.files.map((_, file) => (isNotStored(data, file) ? null : ledger.pathOf(file))),
   )
-  const parts = fileStats[ledger.partsFileIndex]!
-  if (parts !== null && !ownsPartsFile(data, parts)) fileStats[ledger.partsFileIndex] = null
+  const parts = fileStats.at(-1)
+  if (parts && !ownsPartsFile(data, parts)) fileStats[ledger.partsFileIndex] = null
   const fileSet = await openFileSet(data, fileStats)
   const doubtedFiles = findDoubtedFiles(data, fileStats, options)
   // The rest of the inspection sees a doubted file as unchanged.
@@ -113,28 +113,13 @@ export async function inspectTorrentFiles(
   const assumed = { ...data, resumeData: resumeData && { ...resumeData, fileStats: savedStats! } }
   const isUnwritten = unwrittenPieceTest(data, fileStats, options)
   try {
-    const { have, newlyVerified, partial, actualHashByFailedPiece } = await hashChangedPieces(
-      assumed,
-      fileSet,
-      fileStats,
-      options,
-      isUnwritten,
-    )
+    const hashed = await hashChangedPieces(assumed, fileSet, fileStats, options, isUnwritten)
     // A failing piece that spans a doubted file can only be judged with all of that file's hashes.
-    if (doubtedFiles.keys().some((file) => !layout.hasAllPiecesOfFile(file, have)))
+    if (doubtedFiles.keys().some((file) => !layout.hasAllPiecesOfFile(file, hashed.have)))
       return await inspectTorrentFiles(data, { ...options, verifyLazily: false })
-    const reader = new FailedPieceAnalyzer({
-      fileSet,
-      fileStats,
-      resumeData,
-      have,
-      actualHashByFailedPiece,
-      knowsExpectedHash: data.verifier.knowsExpectedHash,
-      isUnwritten,
-      signal: data.signal,
-    })
+    const reader = new FailedPieceAnalyzer({ ...data, ...hashed, fileSet, fileStats, isUnwritten })
     const judged = await judgeFiles(assumed, reader, fileStats, options)
-    return { ...judged, fileStats, doubtedFiles, have, newlyVerified, partial }
+    return { ...judged, ...hashed, fileStats, doubtedFiles }
   } finally {
     await fileSet.close()
   }
@@ -201,9 +186,10 @@ function unwrittenPieceTest(
 
 /** Stores each file's new ownership role in the ledger. A file with conflicting data gets the role `none`. */
 export async function recordOwnershipInLedger(
-  { layout, ledger, disk, resumeData }: TorrentFilesContext,
+  data: TorrentFilesContext,
   { fileStats, verdicts, doubtedFiles }: FileInspectionResult,
 ): Promise<void> {
+  const { layout, ledger, resumeData } = data
   for (const [file, verdict] of verdicts.entries()) {
     const [now, { role, differs, wasDownloaded }] = [fileStats[file]!, ledger.files[file]!]
     const update = (change: Partial<FileRecord>): void => ledger.updateFileRecord(file, change)
@@ -219,12 +205,7 @@ export async function recordOwnershipInLedger(
       })
     else if (verdict !== 'missing' && verdict !== 'absent' && verdict !== 'changed') {
       // Another torrent may have left a half-written piece.
-      if (
-        isWritableRole(verdict) &&
-        !isFileStatUnchanged(resumeData?.fileStats[file], now) &&
-        disk.registry.findOtherWriterOfFile(ledger, file, now)
-      )
-        update({ dirty: true })
+      if (isWritableRole(verdict) && findCoWriter(data, file, now)) update({ dirty: true })
       const isSuspect =
         verdict === 'adopted' &&
         (wasDownloaded ||
@@ -245,11 +226,9 @@ const isNotStored = ({ layout, resumeData }: TorrentFilesContext, file: number) 
   layout.contents.files[file]?.padding || resumeData?.skippedFiles.has(file)
 
 function ownsPartsFile({ ledger, resumeData }: TorrentFilesContext, now: FileState): boolean {
-  const { role, id } = ledger.files[ledger.partsFileIndex]!
-  if (now.isSymlink || role === 'none') return false
-  return (
-    matchesStoredFileId(now, id) || now.sizeBytes === resumeData?.fileStats[ledger.partsFileIndex]?.sizeBytes
-  )
+  const { role, id } = ledger.files.at(-1)!
+  const isRecorded = matchesStoredFileId(now, id) || hasSameSize(resumeData?.fileStats.at(-1), now)
+  return isRecorded && role !== 'none' && !now.isSymlink
 }
 
 /** True if the file was published or held verified pieces, so that its absence means that data was lost. */
@@ -390,14 +369,18 @@ function ownOrCoWriterFileRecord(
   now: FileState,
   evidence: FileHashEvidence,
 ): FileRecord {
-  const { ledger, disk } = data
+  const { ledger } = data
   const record = ledger.files[file]!
   // The file came from another torrent, which may have left unverified blocks in it, so mark it as dirty.
   if (isWritableRole(record.role) && isFileStatUnchanged(ledger.inherited.get(file), now))
     return { ...record, dirty: true }
   const joinsWriters =
     isWritableRole(record.role) || (evidence.hasFailingPiece && record.role !== 'published')
-  const mayHaveCoWriter = joinsWriters && !isFileStatUnchanged(data.resumeData?.fileStats[file], now)
-  const coWriter = mayHaveCoWriter ? disk.registry.findOtherWriterOfFile(ledger, file, now) : undefined
-  return coWriter === undefined ? record : { ...coWriter.files[file]!, dirty: true }
+  const coWriter = joinsWriters && findCoWriter(data, file, now)
+  return coWriter ? { ...coWriter.files[file]!, dirty: true } : record
 }
+
+/** Returns the torrent with the same data that has written to the file since the resume data was saved. */
+const findCoWriter = ({ ledger, disk, resumeData }: TorrentFilesContext, file: number, now: FileState) =>
+  !isFileStatUnchanged(resumeData?.fileStats[file], now) &&
+  disk.registry.findOtherWriterOfFile(ledger, file, now)

@@ -498,14 +498,10 @@ class FileMover {
     await ledger.writePendingChanges()
     // The source file stays for other torrents. Make them its owners before this torrent moves on, because
     // after a crash it may no longer know the source's path.
-    if (action === 'duplicate' && record.role === 'created')
-      for (const newOwner of passOwnershipToOtherTorrents(
-        ledger,
-        fullPath(record),
-        state,
-        otherTorrentsUsingSource,
-      ))
-        await newOwner.writePendingChanges()
+    if (action === 'duplicate' && record.role === 'created') {
+      passOwnershipToOtherTorrents(ledger, fullPath(record), state, otherTorrentsUsingSource)
+      for (const user of otherTorrentsUsingSource) await user.ledger.writePendingChanges()
+    }
     this.directoriesToSync.add(dirname(fullPath(target)))
     // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
     const mayLink = isFileComplete(this.filesContext, this.inspection, file)

@@ -57,12 +57,13 @@ export async function checkFilesAndResolvePaths(
   options: PrepareFilesOptions,
 ): Promise<FileInspectionResult> {
   const { ledger } = data
+  const { registry } = data.disk
   // Record the download directory now, so that other torrents do not remove it while it is empty.
   if (!ledger.hasFinalPaths) ledger.setDownloadDir(root)
   if (!options.published && (!ledger.hasFinalPaths || options.rehashAllFiles))
-    await data.disk.registry.boundary.createDownloadDir(root, options.rehashAllFiles)
+    await registry.boundary.createDownloadDir(root, options.rehashAllFiles)
   else if (!options.published && !data.resumeData?.have.some(Boolean))
-    await data.disk.registry.boundary.requireDisk(root)
+    await registry.boundary.requireDisk(root)
   const rootId = await directoryIdOf(root)
   if (rootId === null) throw missingDirectoryError(root)
   await recoverInterruptedTransfers(ledger)
@@ -88,7 +89,7 @@ export async function checkFilesAndResolvePaths(
   throwIfFilesAreUnusable(data, inspection, options)
   await dropConflictsFromResumeData(data, inspection)
   const fileStats = [...inspection.fileStats]
-  const paths = new TorrentPathManager(ledger, data.disk.registry)
+  const paths = new TorrentPathManager(ledger, registry)
   for (const [file, verdict] of inspection.verdicts.entries()) {
     if (verdict === 'conflict') {
       data.signal.throwIfAborted()

@@ -38,14 +38,14 @@ export function otherTorrentsByFile(
 
 /**
  * Passes the ownership of a file that the agent created to the other torrents that use it, so that removing
- * the last of them deletes the file. Returns the ledgers that the caller must save.
+ * the last of them deletes the file. The caller must save their ledgers.
  */
 export function passOwnershipToOtherTorrents(
   ledger: OwnershipLedger,
   path: string,
   state: FileState,
   users: readonly TorrentUsingFile[],
-): OwnershipLedger[] {
+): void {
   for (const { ledger: newOwner, file, symlink } of users) {
     for (const directory of ledger.directories) newOwner.recordCreatedDirectory(directory)
     if (symlink) {
@@ -58,7 +58,6 @@ export function passOwnershipToOtherTorrents(
     if (newOwner.files[file]?.role === 'adopted')
       newOwner.updateFileRecord(file, { role: 'created', id: state.inodeAndBirthTime, inherited: true })
   }
-  return users.map((newOwner) => newOwner.ledger)
 }
 
 /** The names that BEP 47 recommends for padding files, and BitComet's. */

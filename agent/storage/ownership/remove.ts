@@ -1,10 +1,11 @@
 // Deletes a torrent's files for `remove --data`, and reports the files that stay.
 
 import { realpath } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { dirname, join } from 'node:path'
 import { directoryIdOf, type FileState } from '../fs/file-state.ts'
 import { type FileLocation, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
+import { firstPathComponent } from '../guard/registry.ts'
 import { recoverInterruptedTransfers } from '../guard/transfer.ts'
 import { type FileInspectionResult, inspectTorrentFiles, type TorrentFilesContext } from './inspect.ts'
 import { type PrepareFilesOptions, preferredFilePaths } from './place.ts'
@@ -52,27 +53,24 @@ export async function deleteFiles(
   const inspection = await inspectTorrentFiles(data, { needsOwnershipDecision: mayDelete })
   const users = await otherTorrentsByFile(data, inspection)
   const paths = new TorrentPathManager(ledger, disk.registry)
-  const kept = ledger.hasFinalPaths ? await missingDownloadDirs(ledger) : []
-  const newOwners = new Set<OwnershipLedger>()
+  const kept = await missingDownloadDirs(ledger)
   const vacated: FileLocation[] = []
   const doomed: [string, FileState][] = []
   const checkDirectory = async (record: FileLocation) => ({
     isAllowed: await paths.isInAllowedDirectory(record),
     hasSymlink: await paths.pathContainsSymlink({ ...record, path: dirname(record.path) }).catch(() => true),
+    // A link in or in place of such a directory shows that the user has moved the files.
+    wasCreated: ledger.directories.has(join(record.root, firstPathComponent(record.path))),
   })
   const checkedDirectories = new Map<string, ReturnType<typeof checkDirectory>>()
   for (const [file, state] of inspection.fileStats.entries()) {
-    // The inspection also recognizes a copy of the parts file.
-    if (state && file === ledger.partsFileIndex)
-      ledger.updateFileRecord(file, { id: state.inodeAndBirthTime })
     if (state === null || file === ledger.partsFileIndex) continue
     const [record, path, others] = [ledger.files[file]!, ledger.pathOf(file), users.get(file) ?? []]
     const created = inspection.verdicts[file] === 'created'
     const isVerified = mayDelete(file) && holdsOnlyTorrentData(data, inspection, file)
     const target = state.isSymlink && isVerified ? await realpath(path).catch(() => '') : path
     const ownsTarget = state.isSymlink && target === record.ownedTarget
-    if (created || ownsTarget)
-      for (const owner of passOwnershipToOtherTorrents(ledger, target, state, others)) newOwners.add(owner)
+    if (created || ownsTarget) passOwnershipToOtherTorrents(ledger, target, state, others)
     const directory = await checkedDirectories.getOrInsertComputed(dirname(path), () =>
       checkDirectory(record),
     )
@@ -82,7 +80,8 @@ export async function deleteFiles(
     else if (!created && !ownsTarget && !(isExplicit && isVerified))
       kept.push({ path, reason: record.role === 'created' || isExplicit ? 'modified' : 'adopted' })
     else if (!directory.isAllowed) kept.push({ path, reason: 'outside' })
-    else if (!(created && isExplicit) && directory.hasSymlink) kept.push({ path, reason: 'symlink' })
+    else if (directory.hasSymlink && !(created && isExplicit && !directory.wasCreated))
+      kept.push({ path, reason: 'symlink' })
     else {
       // A link goes before its target, because its check follows it.
       if (created || isExplicit) doomed.push([path, state])
@@ -102,7 +101,9 @@ export async function deleteFiles(
     if (results[i] !== true) kept.push({ path, reason: results[i] ? 'readonly' : 'modified' })
   const deleted = results.filter((result) => result === true).length
   const error = results.find((result) => result instanceof Error) ?? null
-  for (const newOwner of newOwners) await newOwner.writeSnapshotIfChanged()
+  for (const user of [...users.values()].flat()) await user.ledger.writeSnapshotIfChanged()
+  // The inspection also recognizes a copy of the parts file.
+  ledger.updateFileRecord(ledger.partsFileIndex, { id: inspection.fileStats.at(-1)?.inodeAndBirthTime })
   await deletePartsFile(ledger)
   const isAllGone = deleted > 0 && kept.length === 0
   await paths.removeEmptyDirectories(

@@ -1,6 +1,7 @@
 // What `deleteFiles` of the qBittorrent API deletes, and what it keeps.
 
 import assert from 'node:assert/strict'
+import { execSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -159,6 +160,19 @@ export function testSharedPaths(start: Start): void {
     assert.deepEqual(await deleteWithFiles(f, torrent), ['symlink', 'symlink'])
     f.assertExactFiles(files)
   })
+
+  for (const command of ['mv', 'cp -r', 'cp -al'])
+    test(`a link that has replaced a download's directory after ${command} protects its target`, async (t) => {
+      const [f, torrent] = [await start(t), twoFileTorrent()]
+      await f.addAndDownload(torrent)
+      await f.stopAgent()
+      execSync(`mkdir library && ${command} album library && rm -rf album && ln -s library/album album`, {
+        cwd: f.downloadDir,
+      })
+      await f.restartAgent(CONFIG)
+      assert.deepEqual(await deleteWithFiles(f, torrent), ['symlink', 'symlink'])
+      f.assertExactFiles(fileContentsByPath(torrent, 'library'))
+    })
 
   test("Sonarr's hard link survives, and so does a file that Sonarr has put into the directory", async (t) => {
     const [f, torrent] = [await start(t), twoFileTorrent()]
