@@ -43,6 +43,7 @@ export function testTorrent(
   content: Buffer | Record<string, Buffer>,
   source = '',
   pieceBytes = PIECE_BYTES,
+  announce?: string,
 ): TestTorrent {
   const single = Buffer.isBuffer(content)
   const entries: [string, Buffer][] = single ? [[name, content]] : Object.entries(content)
@@ -55,7 +56,7 @@ export function testTorrent(
     infoHash: hash('sha1', encode(info)),
     name,
     pieceBytes,
-    torrentFileBytes: Buffer.from(encode({ info })),
+    torrentFileBytes: Buffer.from(encode({ ...(announce && { announce }), info })),
     files: entries.map(([path, bytes]) => ({ path: single ? path : `${name}/${path}`, data: bytes })),
     data,
   }

@@ -63,7 +63,8 @@ const DECIMAL_POINT = 0x2e
 const DIGIT_ZERO = 0x30
 /** Maximum number of digits in an integer, enough for 2^64. */
 const MAX_INTEGER_DIGITS = 20
-const TRUNCATED_STRING_MESSAGE = 'a string is longer than the input, which may be truncated'
+/** qbit-manage deletes a torrent whose tracker message has the word "truncated", so this one avoids it. */
+const TRUNCATED_STRING_MESSAGE = 'a string is longer than the input, which may be cut off'
 
 const isDigit = (byte: number | undefined) =>
   byte !== undefined && byte >= DIGIT_ZERO && byte <= DIGIT_ZERO + 9

@@ -137,7 +137,7 @@ const makeV2Torrent = (tree: Encodable, more = {}) =>
 const fileTreeLeaf = { '': { length: 5, 'pieces root': new Uint8Array(32) } }
 const invalidInputs: readonly (readonly [string, Uint8Array, RegExp])[] = [
   ['an HTML page', Buffer.from('<html>'), /^invalid bencode at byte 0: expected a dictionary, found "<"/],
-  ['a truncated file', makeTorrentFile().subarray(0, 40), /at byte 28: .* may be truncated/],
+  ['a truncated file', makeTorrentFile().subarray(0, 40), /at byte 28: .* may be cut off/],
   ['no info', encode({ announce: 'x' }), /^info is missing/],
   ['no pieces', makeTorrentFile({ pieces: undefined }), /^info.pieces is missing/],
   ['no files', makeTorrentFile({ files: [] }), /no files/],

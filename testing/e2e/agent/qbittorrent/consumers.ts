@@ -38,7 +38,6 @@ export const CONSUMERS: Readonly<Record<string, (context: ConsumerContext) => Pr
     await runOrThrow([python, join(import.meta.dirname, 'consumer.py'), ...scriptArguments(context)])
   },
   flexget: runFlexGet,
-  'qbit-manage': runQbitManage,
   '@ctrl/qbittorrent': runCtrlLibrary,
   flood: runFlood,
   async 'go-qbittorrent'(context) {
@@ -73,51 +72,6 @@ async function runFlexGet({ server, home, torrentPath, hash }: ConsumerContext):
   assert.doesNotMatch(output, /ERROR|CRITICAL/)
   const { category, tags, up_limit } = await server.waitForRow(hash, 'the torrent seeds', isSeeding)
   assert.deepEqual([category, tags, up_limit], ['flexget', 'rss', 50 * 1024])
-}
-
-async function runQbitManage({ server, home, torrentPath, hash }: ConsumerContext): Promise<void> {
-  await server.add([readFileSync(torrentPath)])
-  await server.waitForRow(hash, 'the torrent seeds', isSeeding)
-  const config = {
-    commands: {
-      tag_update: true,
-      cat_update: true,
-      share_limits: true,
-      recheck: true,
-      tag_tracker_error: true,
-      skip_cleanup: true,
-    },
-    qbt: { host: server.url, user: USER_NAME, pass: server.password },
-    directory: { root_dir: server.downloads },
-    cat: { managed: server.downloads },
-    tracker: { '127.0.0.1': { tag: 'local' } },
-    share_limits: {
-      group: { priority: 1, include_all_tags: ['local'], max_ratio: 4, max_seeding_time: '2d' },
-    },
-  }
-  writeFileSync(join(home, 'config.yml'), JSON.stringify(config))
-  const python = await installPython(PYPI_PACKAGES.qbitManage)
-  const command = [
-    python,
-    '-c',
-    'import qbit_manage; qbit_manage.main()',
-    '--run',
-    '--web-server=False',
-    '--config-dir',
-    home,
-  ]
-  const output = await runOrThrow(command, { cwd: home, env: { ...process.env, HOME: home } })
-  assert.doesNotMatch(output, /Traceback/)
-  const { category, tags, ratio_limit, seeding_time_limit } = await server.waitForRow(
-    hash,
-    'the torrent seeds',
-    isSeeding,
-  )
-  assert.deepEqual(
-    [category, String(tags).includes('local'), ratio_limit, seeding_time_limit],
-    ['managed', true, 4, 2880],
-    output,
-  )
 }
 
 async function runCtrlLibrary({ server, torrentPath, hash }: ConsumerContext): Promise<void> {

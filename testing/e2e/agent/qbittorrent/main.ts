@@ -10,11 +10,19 @@ import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 import { CONSUMERS } from './consumers.ts'
 import { compareCpu } from './cpu.ts'
+import { compareCrossSeeding } from './cross-seed.ts'
 import { compareSonarrSequence } from './differential.ts'
 import { compareOrganizing } from './organizing.ts'
+import { compareQbitManage } from './qbit-manage.ts'
 import { startSkep } from './servers.ts'
 
-const COMPARISONS = { sonarr: compareSonarrSequence, organizing: compareOrganizing, cpu: compareCpu }
+const COMPARISONS = {
+  sonarr: compareSonarrSequence,
+  organizing: compareOrganizing,
+  'cross-seed': compareCrossSeeding,
+  'qbit-manage': compareQbitManage,
+  cpu: compareCpu,
+}
 const SCENARIO_NAMES = [...Object.keys(COMPARISONS), ...Object.keys(CONSUMERS)]
 
 async function runConsumers(suite: Suite, names: readonly string[]): Promise<void> {

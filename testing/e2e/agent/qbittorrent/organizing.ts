@@ -2,11 +2,9 @@
 // reports and has on disk.
 
 import { randomBytes } from 'node:crypto'
-import { existsSync, readdirSync } from 'node:fs'
-import { join, relative } from 'node:path'
-import { Seeder, type TestTorrent, testTorrent } from '@skep/agent/test/seeder.case.ts'
-import { compareWithQbittorrent, type Observe, pick } from './compare.ts'
-import { type ApiServer, type Fields, type Json, TIMEOUT_MS } from './servers.ts'
+import { join } from 'node:path'
+import { testTorrent } from '@skep/agent/test/seeder.case.ts'
+import { compareLibraries, type Library } from './library.ts'
 
 const DATA = randomBytes(90_000)
 const [FIRST, SECOND] = [DATA.subarray(0, 40_000), DATA.subarray(40_000)]
@@ -17,51 +15,6 @@ const SHAPES = {
   'directory with one file': ['Single', { 'only.mkv': DATA }],
   'nested directory': ['Outer', { 'inner/a': FIRST, 'inner/b': SECOND }],
 } as const
-
-class Library {
-  readonly server: ApiServer
-  readonly seeder: Seeder
-  readonly observe: Observe
-
-  constructor(server: ApiServer, seeder: Seeder, observe: Observe) {
-    this.server = server
-    this.seeder = seeder
-    this.observe = observe
-  }
-
-  async download({ infoHash }: TestTorrent): Promise<void> {
-    await this.server.waitForRow(infoHash, 'the download starts', ({ state }) => state === 'stalledDL')
-    await this.server.send('torrents/addPeers', { hashes: infoHash, peers: this.seeder.address })
-  }
-
-  async add(torrent: TestTorrent, fields: Fields): Promise<void> {
-    this.seeder.offerPieces(torrent)
-    await this.server.add([torrent.torrentFileBytes], fields)
-  }
-
-  /** Records a torrent's paths once it seeds, all reported files exist, and its paths contain `expected`. */
-  async observePaths(step: string, { infoHash }: TestTorrent, expected = ''): Promise<void> {
-    const { server } = this
-    const paths = await server.program.until(step, TIMEOUT_MS, async () => {
-      const [row] = await server.getJson<Json[]>(`torrents/info?hashes=${infoHash}`)
-      const files = (await server.getJson<Json[]>(`torrents/files?hash=${infoHash}`)).map(({ name }) => name)
-      const paths = files.map((name) => `${row!.save_path}/${name}`)
-      return (
-        row!.state === 'stalledUP' &&
-        [...paths, String(row!.content_path)].every(existsSync) &&
-        paths.join().includes(expected) && {
-          ...pick(row!, ['save_path', 'content_path', 'category', 'auto_tmm']),
-          files,
-        }
-      )
-    })
-    this.observe(step, paths)
-  }
-
-  async send(step: string, path: string, fields: Fields): Promise<void> {
-    this.observe(`${step}: status`, (await this.server.send(path, fields))[0])
-  }
-}
 
 async function applyLayouts(library: Library): Promise<void> {
   const cases = ['Original', 'Subfolder', 'NoSubfolder'].flatMap((contentLayout) =>
@@ -138,18 +91,7 @@ async function followVpn({ server, observe }: Library): Promise<void> {
 }
 
 export const compareOrganizing = (folder: string): Promise<string> =>
-  compareWithQbittorrent(folder, async (server, observe) => {
-    const seeder = await Seeder.open()
-    try {
-      const library = new Library(server, seeder, observe)
-      await server.logIn()
-      await Promise.all([applyLayouts, renameFiles, manageAutomatically].map((run) => run(library)))
-      await followVpn(library)
-      const files = readdirSync(server.downloads, { recursive: true, withFileTypes: true })
-        .filter((entry) => entry.isFile())
-        .map(({ parentPath, name }) => relative(server.downloads, join(parentPath, name)))
-      observe('files on disk', files.sort())
-    } finally {
-      seeder.close()
-    }
+  compareLibraries(folder, async (library) => {
+    await Promise.all([applyLayouts, renameFiles, manageAutomatically].map((run) => run(library)))
+    await followVpn(library)
   })
