@@ -8,6 +8,7 @@ import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { takeTurns } from '../discovery/turns.ts'
 import { exists } from '../storage/fs/file-state.ts'
+import { fullPath } from '../storage/guard/ledger.ts'
 import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/ownership/import.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
@@ -332,10 +333,15 @@ export class Session {
     const deletions = (await Promise.all(removals)).filter((one) => one !== null)
     const removed = await combineDeletionResults(deletions)
     const { kept, keptCount: count } = removed
-    if (count > 0) {
-      this.context.log.warn({ count, first: kept[0] }, 'kept files of a deleted torrent')
-      this.keptFiles = summarizeKeptFiles([...kept, ...this.keptFiles]).kept
-    }
+    if (count > 0) this.context.log.warn({ count, first: kept[0] }, 'kept files of a deleted torrent')
+    // A file that was kept for one of these torrents is now deleted, or listed again.
+    const paths = new Set(
+      data ? entries.flatMap(({ fileManager }) => fileManager?.ledger.files.map(fullPath) ?? []) : [],
+    )
+    this.keptFiles = summarizeKeptFiles([
+      ...kept,
+      ...this.keptFiles.filter(({ path }) => !paths.has(path)),
+    ]).kept
     const error = deletions.find((deletion) => deletion.error !== null)?.error
     if (error)
       throw new CommandError(

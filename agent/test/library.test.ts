@@ -20,6 +20,7 @@ import {
   copyWithUserEdit,
   Fixture,
   fileContentsByPath,
+  makeCrossSeedTorrent,
   singleFileTorrent,
   twoFileTorrent,
 } from './ownership.case.ts'
@@ -117,6 +118,19 @@ describe('seeding goals', CONCURRENT_TEST_OPTIONS, () => {
     const row = await f.waitForState(stopped!, 'paused')
     assert.ok(row.goalReached && row.seedingSeconds >= 1)
     await f.waitForState(endless!, 'seeding')
+  })
+
+  test('the list of kept files drops one that a later removal deletes', async (t) => {
+    const [f, first] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    const second = makeCrossSeedTorrent(first)
+    const reasons = async () =>
+      (await f.client.request({ command: 'list' })).agent.keptFiles!.map(({ reason }) => reason)
+    await f.addAndDownload(first)
+    await f.addAndCheck(second)
+    await f.removeWithData(first)
+    assert.deepEqual(await reasons(), ['shared'])
+    await f.removeWithData(second)
+    assert.deepEqual(await reasons(), [])
   })
 
   test('remove-data deletes only the files that the agent downloaded', async (t) => {

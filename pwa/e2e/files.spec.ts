@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect } from '@playwright/test'
 import { assertNoCoveredControls, assertNoOverflow, checkCurrentScreen } from './support/accessibility.ts'
 import { test } from './support/test.ts'
-import { PHONE } from './support/testbed.ts'
+import { DESKTOP, PHONE } from './support/testbed.ts'
 
 test('publishes a private hybrid torrent with custom trackers and piece size', async ({ testbed }) => {
   const agent = await testbed.startAgent()
@@ -92,7 +92,10 @@ test("does not overwrite a user's file, and lists the files that a removal leave
   const path = (name: string): string => join(agent.downloads, name)
   writeFileSync(path('film.mkv'), 'another film')
   await agent.run('add', await seeder.publishRandom('film.mkv', 1 << 16), '--wait')
-  for (const name of ['own.bin', 'unwanted.bin']) await agent.publishRandom(name, 1 << 16)
+  await agent.publishRandom('own.bin', 1 << 16)
+  const unwanted = await seeder.publishRandom('unwanted.bin', 1 << 16)
+  writeFileSync(path('unwanted.bin'), readFileSync(join(seeder.downloads, 'unwanted.bin')))
+  await agent.run('add', unwanted, '--wait')
   const page = await testbed.openPage(agent.url, PHONE)
   const dialog = page.getByRole('dialog')
   await page.getByText('film.mkv').click()
@@ -111,6 +114,50 @@ test("does not overwrite a user's file, and lists the files that a removal leave
   await dialog.getByRole('button', { name: 'Close' }).click()
   expect(existsSync(path('own.bin'))).toBe(true)
   expect(existsSync(path('unwanted.bin'))).toBe(false)
+})
+
+test('asks what to do with edited files, on a phone and by keyboard in Spanish', async ({ testbed }) => {
+  const [seeder, agent] = [await testbed.startAgent('seeder'), await testbed.startAgent()]
+  const read = (name: string, { downloads } = agent): Buffer => readFileSync(join(downloads, name))
+  for (const name of ['kept.bin', 'repaired.bin']) {
+    await agent.run('add', await seeder.publishRandom(name, 1 << 18), '--wait')
+    writeFileSync(join(agent.downloads, name), 'my edit', { flag: 'r+' })
+    await agent.run('verify', name)
+  }
+  const phone = await testbed.openPage(agent.url, PHONE, { bypassCSP: true })
+  await phone.getByRole('link', { name: /kept.bin/ }).click()
+  const question = phone.getByRole('region', { name: 'Files on disk differ' })
+  await question.waitFor()
+  await checkCurrentScreen(phone, 'the conflict')
+  await question.getByRole('button', { name: 'Keep both' }).click()
+  await expect(phone.getByText('Saved as kept (2).bin')).toBeVisible()
+  await expect(question).toHaveCount(0)
+
+  const desktop = await testbed.openPage(agent.url, DESKTOP, { bypassCSP: true, locale: 'es' })
+  await desktop.getByRole('link', { name: 'repaired.bin' }).click()
+  await desktop.getByRole('button', { name: 'Reparar' }).press('Enter')
+  await expect(desktop.getByRole('button', { name: 'Cancelar' })).toBeFocused()
+  await checkCurrentScreen(desktop, 'the confirmation of a repair')
+  for (const key of ['Tab', 'Enter']) await desktop.keyboard.press(key)
+  await expect(desktop.getByRole('heading', { name: 'repaired.bin' })).toBeFocused()
+  await expect.poll(() => read('repaired.bin').equals(read('repaired.bin', seeder))).toBe(true)
+  await expect.poll(() => read('kept (2).bin').equals(read('kept.bin', seeder))).toBe(true)
+  expect(read('kept.bin').toString('latin1', 0, 7)).toBe('my edit')
+})
+
+test('lists the files that a removal by another program has kept', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  await agent.publishRandom('own.bin', 1 << 16)
+  await agent.run('remove', 'own.bin', '--data')
+  const page = await testbed.openPage(agent.url, PHONE, { bypassCSP: true })
+  const button = page.getByRole('button', { name: '1 file was left in place' })
+  await button.waitFor()
+  await checkCurrentScreen(page, 'the header with kept files')
+  await button.press('Enter')
+  await expect(page.getByRole('dialog')).toContainText(`Published from this file${agent.downloads}/own.bin`)
+  await checkCurrentScreen(page, 'the kept files')
+  await page.keyboard.press('Escape')
+  await expect(button).toBeFocused()
 })
 
 test('plays and saves a file through a URL that the service worker does not intercept', async ({

@@ -168,13 +168,21 @@ export const lazyEs: LazyMessages = {
   keptReasons: {
     adopted: 'No los descargó Skep',
     published: 'Publicados',
-    modified: 'Modificados por otro programa',
+    modified: 'Su contenido difiere del torrent',
     shared: 'En uso por otro torrent',
     outside: 'Tras un enlace que sale de las carpetas permitidas',
     unreachable: 'Falta la carpeta',
     symlink: 'Tras un enlace simbólico',
     readonly: 'Su carpeta es de solo lectura',
     duplicate: 'El destino ya tenía el mismo archivo',
+  },
+  conflict: {
+    text: 'Hay archivos en el disco que difieren de este torrent. Conserva ambos para continuar con copias numeradas, o repara los archivos en su sitio.',
+    keepBoth: 'Conservar ambos',
+    repair: 'Reparar',
+    repairQuestion: '¿Sobrescribir los archivos que difieren?',
+    repairText:
+      'Se perderán los cambios que tengan, también en sus otros enlaces duros. No se puede deshacer.',
   },
   moreFiles: (n) => `y ${n} más`,
   savedAs: 'Guardado como',

@@ -15,6 +15,7 @@ import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import { language } from '../state/preferences.ts'
 import { rowOf, torrentDetails, visibleTorrents } from '../state/store.ts'
+import { Conflict } from './details/conflict.tsx'
 import { Files } from './details/files.tsx'
 import '../styles/screens.css'
 
@@ -49,7 +50,7 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
           <Icon name="back" />
           <Icon name="close" />
         </a>
-        <h1 id="title">
+        <h1 id="title" tabIndex={-1}>
           <bdi>{row.name || infoHash}</bdi>
         </h1>
       </div>
@@ -76,6 +77,7 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
           <Icon name="trouble" /> {row.problem}
         </p>
       )}
+      {row.hasConflict && <Conflict infoHash={infoHash} />}
       {isOnlySeed(row) ? <p class="note">{t.onlySeed}</p> : null}
       <Pieces map={currentDetails?.pieces} progress={row.progress} label={t.orders.progress} />
       <div class="actions">

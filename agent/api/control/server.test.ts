@@ -2,12 +2,13 @@
 // files.
 
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
+import { on, once } from 'node:events'
 import { request } from 'node:http'
 import { type TestContext, test } from 'node:test'
 import type { DeviceRow, Media, MessageFromAgent, PairingOffer, Reply } from '@skep/wire/agent/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
+import { WebSocket as NodeWebSocket } from 'ws'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { ControlledAgent } from '../../session/state/controlled-agent.ts'
 import { AccessControl } from '../auth/access.ts'
@@ -117,6 +118,22 @@ function createMessageReader(socket: WebSocket): () => Promise<MessageFromAgent>
     return received.shift()!
   }
 }
+
+test('compresses the snapshot of a large library for a browser', async (t) => {
+  const { agent, port } = await startControlServer(t)
+  const rows = Array.from({ length: 10_000 }, (_, i) => ({ infoHash: String(i).padStart(40, '0') }))
+  agent.listTorrentRows = () => rows as never
+  const origin = `http://127.0.0.1:${port}`
+  const socket = new NodeWebSocket(`${origin}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(CONTROL_TOKEN)], {
+    origin,
+  })
+  const upgraded = once(socket, 'upgrade')
+  await once(socket, 'open')
+  socket.send('{"id":1,"command":"subscribe"}')
+  for await (const [data] of on(socket, 'message')) if (JSON.parse(data).kind === 'state') break
+  assert.ok((await upgraded)[0].socket.bytesRead < JSON.stringify(rows).length / 4)
+  socket.terminate()
+})
 
 type HttpResult = { code: number; headers: Record<string, string | string[] | undefined>; text: string }
 

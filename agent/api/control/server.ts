@@ -39,6 +39,8 @@ const MAX_TCP_CONNECTIONS = 256
  * easily.
  */
 const MAX_SEND_BUFFER_BYTES = 64 * 1024 * 1024
+/** The snapshot of 10,000 torrents has 9 MB, which a slow link would not deliver between two pings. */
+const MIN_COMPRESSED_MESSAGE_BYTES = 64 * 1024
 /** Ping interval in milliseconds. A connection that has not responded by the next ping is terminated. */
 const PING_INTERVAL_MS = 20_000
 /** Time to wait for the client to complete the close handshake, in milliseconds. */
@@ -96,7 +98,7 @@ export class ControlServer {
   private readonly webSocketServer = new WebSocketServer({
     noServer: true,
     clientTracking: false,
-    perMessageDeflate: false,
+    perMessageDeflate: { serverNoContextTakeover: true },
     maxPayload: MAX_CONTROL_MESSAGE_BYTES,
     handleProtocols: () => PROTOCOL,
   })
@@ -296,16 +298,21 @@ export class ControlServer {
     const server = code === null ? this.webSocketServer : this.closeCodeOnlyServer
     server.handleUpgrade(request, socket, head, (webSocket) => {
       webSocket.on('error', () => webSocket.terminate())
-      if (code === null) this.acceptWebSocket(webSocket, principal!, socket)
+      if (code === null) this.acceptWebSocket(webSocket, principal!, socket, headers.origin !== undefined)
       else closeWebSocket(webSocket, code, reason)
     })
   }
 
-  private acceptWebSocket(webSocket: WebSocket, principal: Principal, socket: Duplex): void {
+  private acceptWebSocket(
+    webSocket: WebSocket,
+    principal: Principal,
+    socket: Duplex,
+    isBrowser: boolean,
+  ): void {
     const connection = this.createConnection(principal, {
       send: (text: string) => {
         if (webSocket.bufferedAmount > MAX_SEND_BUFFER_BYTES) webSocket.terminate()
-        else webSocket.send(text)
+        else webSocket.send(text, { compress: isBrowser && text.length >= MIN_COMPRESSED_MESSAGE_BYTES })
       },
       get bufferedAmount() {
         return webSocket.bufferedAmount

@@ -1,1 +1,1 @@
-import{Gt as e}from"./page.js";var t=({name:t,on:n,onChange:r})=>e(`label`,{class:`switch`,children:[e(`input`,{type:`checkbox`,checked:n,onChange:({currentTarget:e})=>r(e.checked)}),t]});export{t};
+import{Kt as e}from"./page.js";var t=({name:t,on:n,onChange:r})=>e(`label`,{class:`switch`,children:[e(`input`,{type:`checkbox`,checked:n,onChange:({currentTarget:e})=>r(e.checked)}),t]});export{t};

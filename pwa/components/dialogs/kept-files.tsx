@@ -2,9 +2,26 @@
 
 import type { KeptFiles } from '@skep/wire/agent/control.ts'
 import { useEffect, useRef } from 'preact/hooks'
-import { keptFiles } from '../../state/toast.ts'
+import { keptFiles, showKeptFiles } from '../../state/toast.ts'
 import '../../styles/screens.css'
 import { lazyMessages } from '../../state/lazy-messages.ts'
+import { Icon } from '../icon.tsx'
+
+/** Opens the list of the files that recent removals have kept, also those by other tools and seeding goals. */
+export function KeptFilesButton({ kept }: Pick<KeptFiles, 'kept'>) {
+  const label = lazyMessages.value.filesKept(kept.length)
+  return (
+    <button
+      type="button"
+      aria-haspopup="dialog"
+      aria-label={label}
+      title={label}
+      onClick={() => showKeptFiles({ kept, keptCount: kept.length })}
+    >
+      <Icon name="file" /> {kept.length}
+    </button>
+  )
+}
 
 export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
   const t = lazyMessages.value

@@ -20,7 +20,7 @@ export function TorrentOptions({ rows }: Props) {
     rows.every((row) => row[limit] === rows[0]![limit]) ? rows[0]![limit] : undefined
   return (
     <>
-      <Labels torrents={torrents} labels={[...new Set(rows.flatMap(({ labels }) => labels))]} />
+      <Labels torrents={torrents} labels={[...new Set(rows.flatMap(({ labels }) => labels))].sort()} />
       <ValueField
         kind="rate"
         name={t.down}
