@@ -42,7 +42,7 @@ const loadTable = async () => (await loadDesktop()).TransferTable
 const loadSidebar = async () => (await loadDesktop()).Sidebar
 const loadDialogs = async () => (await import('./components/dialogs/torrent-dialogs.tsx')).TorrentDialogs
 const loadAlternativeLimitsDialog = async () =>
-  (await import('./components/forms/alternative-limits.tsx')).AlternativeLimitsDialog
+  (await import('./components/dialogs/alternative-limits.tsx')).AlternativeLimitsDialog
 
 /** The alternative limits while the user is asked for their values; otherwise null. */
 const unsetLimits = signal<Settings['alternative'] | null>(null)

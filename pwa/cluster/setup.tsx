@@ -2,6 +2,7 @@
 // its next start.
 
 import { useEffect, useState } from 'preact/hooks'
+import { TextInput } from '../components/forms/text-input.tsx'
 import { callClusterApi } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
 
@@ -51,14 +52,11 @@ export function ReplicaConfigForm({ name, number }: { name: string; number: numb
       {options.map(({ name: option, value = '', origin, limits }) => (
         <label key={option}>
           <span>{t.options[option as keyof typeof t.options] ?? option}</span>
-          <input
+          <TextInput
             value={edits[option] ?? value}
             placeholder={option === 'id' ? String(number || t.automaticId) : undefined}
-            autocomplete="off"
-            autocapitalize="off"
-            spellcheck={false}
             aria-describedby={`of-${option}`}
-            onInput={({ currentTarget }) => setEdits({ ...edits, [option]: currentTarget.value })}
+            onText={(text) => setEdits({ ...edits, [option]: text })}
           />
           <small id={`of-${option}`}>
             {t.origins[origin as keyof typeof t.origins] ?? origin}; {limits}

@@ -1,6 +1,7 @@
 // Shows the cluster screen, or a sign-in form if there is no valid cluster token.
 
 import { useState } from 'preact/hooks'
+import { TextInput } from '../components/forms/text-input.tsx'
 import { currentPairedAgent } from '../state/paired-agent.ts'
 import { messages } from '../state/preferences.ts'
 import { signInToCluster } from './entry.ts'
@@ -23,15 +24,7 @@ export function ClusterSignIn() {
       <p>{t.tokenText}</p>
       <label>
         {t.token}
-        <input
-          value={token}
-          required
-          autocomplete="off"
-          autocapitalize="off"
-          spellcheck={false}
-          aria-describedby="problem"
-          onInput={({ currentTarget }) => setToken(currentTarget.value)}
-        />
+        <TextInput value={token} required aria-describedby="problem" onText={setToken} />
       </label>
       <p id="problem" class="problem" role="alert">
         {tokenRejected.value ? t.invalidToken : ''}

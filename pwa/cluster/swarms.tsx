@@ -2,7 +2,7 @@
 // names that only the paired agent knows.
 
 import { useEffect, useState } from 'preact/hooks'
-import { Icon } from '../components/icon.tsx'
+import { Search } from '../components/search-field.tsx'
 import { formatBytes } from '../model/format.ts'
 import { routeToFragment } from '../model/route.ts'
 import { hexToBase64, matchesOnTracker, type NamedSwarm, nameSwarms, swarmHashesOf } from '../model/swarms.ts'
@@ -50,17 +50,7 @@ export function Swarms() {
   return (
     <>
       <search class="toolbar">
-        <label class="search">
-          <Icon name="search" />
-          <input
-            type="search"
-            aria-label={messages.value.search}
-            placeholder={messages.value.search}
-            value={filter}
-            maxLength={60}
-            onInput={({ currentTarget }) => fromFirstPage(() => setFilter(currentTarget.value))}
-          />
-        </label>
+        <Search value={filter} maxLength={60} onText={(text) => fromFirstPage(() => setFilter(text))} />
         <select
           aria-label={t.sortBy}
           value={order}

@@ -1,20 +1,29 @@
-// The field that filters the torrents by name or info-hash.
+// Search fields: one for any list, and the one that filters the torrents by name or info-hash.
 
 import { messages } from '../state/preferences.ts'
 import { changeSelection, selection } from '../state/store.ts'
 import { Icon } from './icon.tsx'
 
-export const SearchField = () => (
+type Props = { value: string; onText(text: string): void; maxLength?: number; title?: string }
+
+export const Search = ({ onText, ...attributes }: Props) => (
   <label class="search">
     <Icon name="search" />
     <input
       type="search"
-      value={selection.value.search}
       placeholder={messages.value.search}
       aria-label={messages.value.search}
-      aria-keyshortcuts="Control+K"
-      title="Ctrl K"
-      onInput={({ currentTarget }) => changeSelection({ search: currentTarget.value })}
+      onInput={({ currentTarget }) => onText(currentTarget.value)}
+      {...attributes}
     />
   </label>
+)
+
+export const SearchField = () => (
+  <Search
+    value={selection.value.search}
+    aria-keyshortcuts="Control+K"
+    title="Ctrl K"
+    onText={(search) => changeSelection({ search })}
+  />
 )

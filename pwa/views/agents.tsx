@@ -2,6 +2,7 @@
 
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { useEffect, useState } from 'preact/hooks'
+import { TextInput } from '../components/forms/text-input.tsx'
 import { Icon } from '../components/icon.tsx'
 import { pairingCodeIn } from '../model/route.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
@@ -39,27 +40,12 @@ export function Agents() {
         <p class="hint">{t.addAgentText(location.origin)}</p>
         <label>
           {t.agentAddress}
-          <input
-            value={entered}
-            required
-            inputMode="url"
-            autocomplete="off"
-            autocapitalize="off"
-            spellcheck={false}
-            onInput={({ currentTarget }) => setEntered(currentTarget.value)}
-          />
+          <TextInput value={entered} required inputMode="url" onText={setEntered} />
         </label>
         {linkCode === null && (
           <label>
             {t.pairingCode}
-            <input
-              value={code}
-              required
-              autocomplete="off"
-              autocapitalize="characters"
-              spellcheck={false}
-              onInput={({ currentTarget }) => setCode(currentTarget.value)}
-            />
+            <TextInput value={code} required autocapitalize="characters" onText={setCode} />
           </label>
         )}
         <p class="problem" role="alert">

@@ -6,6 +6,7 @@ import type { MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { VirtualList } from '../components/list.tsx'
+import { Search } from '../components/search-field.tsx'
 import { STATE_ICONS } from '../components/transfer-row.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
 import { formatBytes, formatPercent, formatRate } from '../model/format.ts'
@@ -79,16 +80,7 @@ export function AllAgents() {
     <section aria-labelledby="title">
       <h1 id="title">{t.allAgents}</h1>
       <div class="toolbar">
-        <label class="search">
-          <Icon name="search" />
-          <input
-            type="search"
-            value={search}
-            placeholder={t.search}
-            aria-label={t.search}
-            onInput={({ currentTarget }) => setSearch(currentTarget.value)}
-          />
-        </label>
+        <Search value={search} onText={setSearch} />
         <fieldset class="chips" aria-label={t.agents}>
           {all.map(({ paired, transfers, state }) => (
             <button

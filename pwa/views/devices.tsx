@@ -3,6 +3,7 @@
 import type { DeviceRow, Devices as Listed, PairingOffer } from '@skep/wire/agent/control.ts'
 import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
+import { ConfirmButton } from '../components/confirm-button.tsx'
 import { QrCode } from '../components/qr-code.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
@@ -28,7 +29,20 @@ export function Devices() {
               {device.current ? ` (${t.thisDevice})` : ''}
               <small>{device.connected ? t.connected : t.lastSeen(formatDate(device.seenAt))}</small>
             </span>
-            <RevokeDeviceButton name={device.name} onDone={refresh} />
+            <ConfirmButton
+              icon="remove"
+              name={t.revoke}
+              iconLabel={`${t.revoke}: ${device.name}`}
+              question={t.revokeQuestion}
+              text={t.revokeText}
+              onConfirm={() =>
+                void send({ command: 'revoke', device: device.name }).then(refresh).catch(showCommandError)
+              }
+            >
+              <p>
+                <bdi>{device.name}</bdi>
+              </p>
+            </ConfirmButton>
           </li>
         ))}
       </ul>
@@ -39,35 +53,6 @@ export function Devices() {
 
 const formatDate = (at: number): string =>
   new Date(at).toLocaleString(language.value, { dateStyle: 'medium', timeStyle: 'short' })
-
-function RevokeDeviceButton({ name, onDone }: { name: string; onDone: () => void }) {
-  const t = lazyMessages.value
-  const dialog = useRef<HTMLDialogElement>(null)
-  const revoke = (): void =>
-    void send({ command: 'revoke', device: name }).then(onDone).catch(showCommandError)
-  return (
-    <>
-      <button type="button" aria-label={`${t.revoke}: ${name}`} onClick={() => dialog.current?.showModal()}>
-        {t.revoke}
-      </button>
-      <dialog ref={dialog} aria-label={t.revokeQuestion}>
-        <form method="dialog">
-          <h2>{t.revokeQuestion}</h2>
-          <p>
-            <bdi>{name}</bdi>
-          </p>
-          <p>{t.revokeText}</p>
-          <div class="actions">
-            <button type="submit">{t.cancel}</button>
-            <button type="submit" class="danger" onClick={revoke}>
-              {t.revoke}
-            </button>
-          </div>
-        </form>
-      </dialog>
-    </>
-  )
-}
 
 /** Returns the origin for another device: the current one, unless it is loopback. */
 const originFor = ({ origins }: PairingOffer): string =>

@@ -1,6 +1,7 @@
 // The screen for pairing this browser with an agent, by code or token.
 
 import { useState } from 'preact/hooks'
+import { TextInput } from '../components/forms/text-input.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { currentPairedAgent } from '../state/paired-agent.ts'
 import { lastLinkCode, pairWithCode } from '../state/pairing.ts'
@@ -33,15 +34,13 @@ export function Pairing() {
       <p>{t.pairText}</p>
       <label>
         {t.pairingCode}
-        <input
+        <TextInput
           class="code-input"
           value={entered}
           required
-          autocomplete="off"
           autocapitalize="characters"
-          spellcheck={false}
           aria-describedby="problem"
-          onInput={({ currentTarget }) => setEntered(currentTarget.value)}
+          onText={setEntered}
         />
       </label>
       <p id="problem" class="problem" role="alert">

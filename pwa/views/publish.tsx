@@ -5,6 +5,7 @@ import type { PublishResult } from '@skep/wire/agent/control.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { FolderBrowser } from '../components/browse.tsx'
 import { ShareLink } from '../components/dialogs/share.tsx'
+import { ChoiceField } from '../components/forms/fields.tsx'
 import { Switch } from '../components/switch.tsx'
 import { formatPercent } from '../model/format.ts'
 import { routeToFragment } from '../model/route.ts'
@@ -44,10 +45,8 @@ type CreateFormProps = {
   readonly onBack: () => void
 }
 
-/** Piece sizes in bytes. Null selects one automatically. */
-const PIECE_SIZE_CHOICES = [null, ...[18, 20, 22, 24].map((power) => 2 ** power)]
-const TORRENT_VERSIONS = ['v1', 'hybrid', 'v2'] as const
-type Version = (typeof TORRENT_VERSIONS)[number]
+/** The labels of the piece sizes, by their length in bytes. */
+const PIECE_SIZES = { 262144: '256 KiB', 1048576: '1 MiB', 4194304: '4 MiB', 16777216: '16 MiB' }
 const splitOnWhitespace = (text: string): string[] => text.split(/\s+/).filter((line) => line !== '')
 
 function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
@@ -55,8 +54,8 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
   const [isPrivate, setPrivate] = useState(false)
   const [isCreating, setCreating] = useState(false)
   const [published, setPublished] = useState<PublishResult | null>(null)
-  const [pieceLengthBytes, setPieceLength] = useState<number | null>(null)
-  const [version, setVersion] = useState<Version>('v1')
+  const [pieceSize, setPieceSize] = useState('0')
+  const [version, setVersion] = useState<keyof typeof t.formats>('v1')
   const defaultTrackers = (agent.value?.trackers ?? []).join('\n')
   const [trackers, setTrackers] = useState(defaultTrackers)
   const publish = async (): Promise<void> => {
@@ -68,7 +67,7 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
         path,
         private: isPrivate,
         version,
-        ...(pieceLengthBytes === null ? {} : { pieceLengthBytes }),
+        pieceLengthBytes: Number(pieceSize) || undefined,
         // Omit unchanged trackers, so that the agent uses its own full configuration, including passkeys.
         ...(trackers === defaultTrackers ? {} : { trackers: splitOnWhitespace(trackers) }),
       })) as PublishResult
@@ -95,8 +94,14 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
           onInput={({ currentTarget }) => setTrackers(currentTarget.value)}
         />
       </label>
-      <PieceSize value={pieceLengthBytes} onChange={setPieceLength} />
-      <TorrentVersionSelect value={version} onChange={setVersion} />
+      <ChoiceField
+        name={t.pieceSize}
+        value={pieceSize}
+        choices={{ 0: t.automatic, ...PIECE_SIZES }}
+        onChange={setPieceSize}
+      />
+      <ChoiceField name={t.format} value={version} choices={t.formats} onChange={setVersion} />
+      <p class="hint">{t.formatText}</p>
       {isCreating ? (
         <p role="status">
           <progress value={commandProgress.value ?? 0} aria-label={t.hashing} /> {t.hashing}{' '}
@@ -152,49 +157,5 @@ function Published({
         </a>
       </ShareLink>
     </div>
-  )
-}
-
-function TorrentVersionSelect({ value, onChange }: { value: Version; onChange: (version: Version) => void }) {
-  const t = lazyMessages.value
-  return (
-    <>
-      <label class="field">
-        {t.format}
-        <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value as Version)}>
-          {TORRENT_VERSIONS.map((version) => (
-            <option key={version} value={version}>
-              {t.formats[version]}
-            </option>
-          ))}
-        </select>
-      </label>
-      <p class="hint">{t.formatText}</p>
-    </>
-  )
-}
-
-function PieceSize({ value, onChange }: { value: number | null; onChange: (bytes: number | null) => void }) {
-  const t = lazyMessages.value
-  return (
-    <label class="field">
-      {t.pieceSize}
-      <select
-        value={String(value)}
-        onChange={({ currentTarget }) =>
-          onChange(currentTarget.value === 'null' ? null : Number(currentTarget.value))
-        }
-      >
-        {PIECE_SIZE_CHOICES.map((pieceSize) => (
-          <option key={pieceSize} value={String(pieceSize)}>
-            {pieceSize === null
-              ? t.automatic
-              : pieceSize < 2 ** 20
-                ? `${pieceSize / 2 ** 10} KiB`
-                : `${pieceSize / 2 ** 20} MiB`}
-          </option>
-        ))}
-      </select>
-    </label>
   )
 }

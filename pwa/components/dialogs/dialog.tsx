@@ -8,26 +8,28 @@ import { closeDialog } from '../../state/selected.ts'
 export type TorrentDialogProps = { readonly torrents: readonly string[]; readonly name: string }
 
 /** Returns the ref for a `<dialog>`. Closing it before it is removed returns the focus to where it was. */
-export function useModal() {
+export function useModal(onClose = closeDialog) {
   const ref = useRef<HTMLDialogElement>(null)
   useLayoutEffect(() => {
     const dialog = ref.current!
     dialog.showModal()
-    dialog.addEventListener('close', closeDialog)
-    addEventListener('hashchange', closeDialog)
+    dialog.addEventListener('close', onClose)
+    addEventListener('hashchange', onClose)
     return () => {
-      dialog.removeEventListener('close', closeDialog)
-      removeEventListener('hashchange', closeDialog)
+      dialog.removeEventListener('close', onClose)
+      removeEventListener('hashchange', onClose)
       dialog.close()
     }
   }, [])
   return ref
 }
 
-export function Dialog({ title, children }: { title: string; children: ComponentChildren }) {
+type Props = { title: string; children: ComponentChildren; onClose?: () => void }
+
+export function Dialog({ title, children, onClose }: Props) {
   const id = useId()
   return (
-    <dialog ref={useModal()} class="torrent-dialog" aria-labelledby={id}>
+    <dialog ref={useModal(onClose)} class="torrent-dialog" aria-labelledby={id}>
       <h2 id={id}>
         <bdi>{title}</bdi>
       </h2>

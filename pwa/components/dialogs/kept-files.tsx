@@ -1,13 +1,13 @@
 // Lists the files that a remove or move has left where they were, and why.
 
 import type { KeptFiles } from '@skep/wire/agent/control.ts'
-import { useEffect, useRef } from 'preact/hooks'
 import { keptFiles, showKeptFiles } from '../../state/toast.ts'
+import { Dialog } from './dialog.tsx'
 import '../../styles/screens.css'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { Icon } from '../icon.tsx'
 
-/** Opens the list of the files that recent removals have kept, also those by other tools and seeding goals. */
+/** Opens the list of the files that recent removals have kept, also those by other tools and by goals. */
 export function KeptFilesButton({ kept }: Pick<KeptFiles, 'kept'>) {
   const label = lazyMessages.value.filesKept(kept.length)
   return (
@@ -25,15 +25,9 @@ export function KeptFilesButton({ kept }: Pick<KeptFiles, 'kept'>) {
 
 export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
   const t = lazyMessages.value
-  const dialog = useRef<HTMLDialogElement>(null)
-  useEffect(() => dialog.current?.showModal(), [])
-  const close = (): void => {
-    keptFiles.value = null
-  }
   return (
-    <dialog ref={dialog} aria-labelledby="kept-files" onClose={close}>
+    <Dialog title={t.filesKept(keptCount)} onClose={() => (keptFiles.value = null)}>
       <form method="dialog">
-        <h2 id="kept-files">{t.filesKept(keptCount)}</h2>
         {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll the list */}
         <div class="kept-files" tabIndex={0}>
           {[...new Set(kept.map(({ reason }) => reason))].map((reason) => (
@@ -54,10 +48,10 @@ export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
         </div>
         <div class="actions">
           <button type="submit" class="primary" autofocus>
-            {lazyMessages.value.close}
+            {t.close}
           </button>
         </div>
       </form>
-    </dialog>
+    </Dialog>
   )
 }

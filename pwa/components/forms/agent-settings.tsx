@@ -8,6 +8,7 @@ import { send, showCommandError } from '../../state/outbox.ts'
 import { categories, groupCounts } from '../../state/store.ts'
 import { ConfirmButton } from '../confirm-button.tsx'
 import { AddField, ChoiceField, useFolderPicker, ValueField } from './fields.tsx'
+import { TextInput } from './text-input.tsx'
 
 /** `set` rejects with the agent's error. */
 export type SettingsProps = {
@@ -144,14 +145,7 @@ export function ReplacePasskey() {
         {(['oldPasskey', 'newPasskey'] as const).map((name) => (
           <div key={name} class="value-field wide">
             <label for={name}>{t[name]}</label>
-            <input
-              id={name}
-              name={name}
-              required
-              autocomplete="off"
-              autocapitalize="off"
-              spellcheck={false}
-            />
+            <TextInput id={name} name={name} required />
           </div>
         ))}
         <div class="field">

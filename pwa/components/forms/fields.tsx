@@ -7,6 +7,7 @@ import { lazyMessages } from '../../state/lazy-messages.ts'
 import { language } from '../../state/preferences.ts'
 import { categories } from '../../state/store.ts'
 import { FolderBrowser } from '../browse.tsx'
+import { TextInput } from './text-input.tsx'
 
 type ValueFieldProps<Kind extends FieldKind> = {
   readonly kind: Kind
@@ -49,19 +50,15 @@ export function ValueField<Kind extends FieldKind>(props: ValueFieldProps<Kind>)
   return (
     <div class={kind === 'text' ? 'value-field wide' : 'value-field'}>
       <label for={id}>{name}</label>
-      <input
+      <TextInput
         id={id}
-        type="text"
         value={draft ?? (value === null || value === undefined ? '' : format(value, language.value))}
         placeholder={value === undefined ? t.mixed : (placeholder ?? (isRequired ? '' : t.noLimit))}
-        autocomplete="off"
-        autocapitalize="off"
-        spellcheck={false}
         aria-invalid={problem !== ''}
         aria-describedby={`${id}-problem`}
-        onInput={({ currentTarget }) => {
+        onText={(text) => {
           isEdited.current = true
-          setDraft(currentTarget.value)
+          setDraft(text)
         }}
         onBlur={({ currentTarget }) => void apply(currentTarget)}
         onKeyDown={(event) => {
@@ -94,14 +91,7 @@ export function AddField({ name, onAdd }: { name: string; onAdd: (text: string) 
   return (
     <form class="value-field wide" onSubmit={submit}>
       <label for={id}>{name}</label>
-      <input
-        id={id}
-        required
-        value={text}
-        autocomplete="off"
-        autocapitalize="off"
-        onInput={({ currentTarget }) => setText(currentTarget.value)}
-      />
+      <TextInput id={id} required value={text} onText={setText} />
       <button type="submit">{lazyMessages.value.add}</button>
       <p class="problem" role="alert" hidden={problem === ''}>
         {problem}
@@ -140,16 +130,13 @@ export function CategoryInput({ value, onChange }: InputProps) {
   return (
     <div class="value-field wide">
       <label for={id}>{t.columns.category}</label>
-      <input
+      <TextInput
         id={id}
-        type="text"
         list={`${id}-list`}
         value={value}
         maxLength={100}
         placeholder={t.none}
-        autocomplete="off"
-        autocapitalize="off"
-        onInput={({ currentTarget }) => onChange(currentTarget.value)}
+        onText={onChange}
       />
       <datalist id={`${id}-list`}>
         {categories.value.map(({ name }) => (
@@ -205,17 +192,7 @@ export function FolderInput({
     <>
       <div class="value-field wide">
         <label for={id}>{name}</label>
-        <input
-          id={id}
-          type="text"
-          value={value}
-          placeholder={placeholder}
-          required={isRequired}
-          autocomplete="off"
-          autocapitalize="off"
-          spellcheck={false}
-          onInput={({ currentTarget }) => onChange(currentTarget.value)}
-        />
+        <TextInput id={id} value={value} placeholder={placeholder} required={isRequired} onText={onChange} />
         {button}
       </div>
       {picker}

@@ -1,20 +1,19 @@
 // Asks for the alternative rate limits when they are switched on and none are set.
 
 import type { Settings } from '@skep/wire/agent/control.ts'
-import { useEffect, useRef, useState } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import { send, showCommandError } from '../../state/outbox.ts'
 import '../../styles/screens.css'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { ValueField } from './fields.tsx'
+import { ValueField } from '../forms/fields.tsx'
+import { Dialog } from './dialog.tsx'
 
 type Props = { readonly alternative: Settings['alternative']; readonly close: () => void }
 
 export function AlternativeLimitsDialog({ alternative, close }: Props) {
   const t = lazyMessages.value
-  const dialog = useRef<HTMLDialogElement>(null)
   const [down, setDown] = useState<number | null>(null)
   const [up, setUp] = useState<number | null>(null)
-  useEffect(() => dialog.current?.showModal(), [])
   const apply = (event: Event): void => {
     if (down === null && up === null) event.preventDefault()
     else
@@ -23,16 +22,15 @@ export function AlternativeLimitsDialog({ alternative, close }: Props) {
       )
   }
   return (
-    <dialog ref={dialog} aria-labelledby="slow-down" onClose={close}>
+    <Dialog title={t.useAlternativeLimits} onClose={close}>
       <form method="dialog" onSubmit={apply}>
-        <h2 id="slow-down">{t.useAlternativeLimits}</h2>
         <p class="hint">
-          {lazyMessages.value.chooseLimit} {lazyMessages.value.lowerLimit}
+          {t.chooseLimit} {t.lowerLimit}
         </p>
         <ValueField kind="rate" name={t.down} value={down} onChange={setDown} />
         <ValueField kind="rate" name={t.up} value={up} onChange={setUp} />
         <div class="actions">
-          <button type="button" onClick={() => dialog.current?.close()}>
+          <button type="button" onClick={close}>
             {t.cancel}
           </button>
           <button type="submit" class="primary">
@@ -40,6 +38,6 @@ export function AlternativeLimitsDialog({ alternative, close }: Props) {
           </button>
         </div>
       </form>
-    </dialog>
+    </Dialog>
   )
 }
