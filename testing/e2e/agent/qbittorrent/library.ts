@@ -3,15 +3,14 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { Seeder, type TestTorrent } from '@skep/agent/test/seeder.case.ts'
-import type { Flags } from '@skep/testing/harness/processes.ts'
-import { compareWithQbittorrent, type Observe, pick } from './compare.ts'
+import { type ComparisonOptions, compareWithQbittorrent, type Observe, pick } from './compare.ts'
 import { type ApiServer, type Fields, type Json, TIMEOUT_MS } from './servers.ts'
 
 /** Like `compareWithQbittorrent`. The last observation is the list of files in the download directory. */
 export const compareLibraries = (
   folder: string,
   scenario: (library: Library, home: string) => Promise<void>,
-  skepFlags: Flags = {},
+  options: ComparisonOptions = {},
 ): Promise<string> =>
   compareWithQbittorrent(
     folder,
@@ -25,7 +24,7 @@ export const compareLibraries = (
         library.seeder.close()
       }
     },
-    skepFlags,
+    options,
   )
 
 export class Library {

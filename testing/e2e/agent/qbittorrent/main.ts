@@ -12,6 +12,7 @@ import { CONSUMERS } from './consumers.ts'
 import { compareCpu } from './cpu.ts'
 import { compareCrossSeeding } from './cross-seed.ts'
 import { compareSonarrSequence } from './differential.ts'
+import { compareImported } from './imported.ts'
 import { compareOrganizing } from './organizing.ts'
 import { compareQbitManage } from './qbit-manage.ts'
 import { startSkep } from './servers.ts'
@@ -21,6 +22,7 @@ const COMPARISONS = {
   organizing: compareOrganizing,
   'cross-seed': compareCrossSeeding,
   'qbit-manage': compareQbitManage,
+  imported: compareImported,
   cpu: compareCpu,
 }
 const SCENARIO_NAMES = [...Object.keys(COMPARISONS), ...Object.keys(CONSUMERS)]

@@ -12,7 +12,7 @@ import { installPython, PYPI_PACKAGES, runOrThrow } from './install.ts'
 import { compareLibraries, type Library } from './library.ts'
 import { type Json, TIMEOUT_MS, USER_NAME } from './servers.ts'
 
-const ROW_FIELDS = ['category', 'tags', 'save_path', 'ratio_limit', 'seeding_time_limit', 'up_limit']
+export const ROW_FIELDS = ['category', 'tags', 'save_path', 'ratio_limit', 'seeding_time_limit', 'up_limit']
 const COMMANDS = [
   'recheck',
   'cat_update',
@@ -70,7 +70,8 @@ async function addRejected(library: Library, tracker: FakeTracker): Promise<void
   }
 }
 
-async function runQbitManage({ server }: Library, python: string, home: string, cleanup: boolean) {
+/** With `cleanup`, it deletes the torrents of the category `tv` that have no hard links. */
+export async function runQbitManage({ server }: Library, python: string, home: string, cleanup: boolean) {
   const config = {
     commands: Object.fromEntries(
       [...COMMANDS, 'tag_nohardlinks', 'share_limits'].map((name) => [name, true]),
@@ -141,6 +142,6 @@ export async function compareQbitManage(folder: string): Promise<string> {
       assert.deepEqual(orphans, ['orphans/tv/orphan.mkv'])
     },
     // This allows the loopback address. The added tracker must fail, or it would hide the others' failures.
-    { tracker: `${tracker.httpUrl}?allowed` },
+    { skepFlags: { tracker: `${tracker.httpUrl}?allowed` } },
   ).finally(() => tracker.close())
 }
