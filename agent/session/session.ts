@@ -336,7 +336,11 @@ export class Session {
     if (count > 0) this.context.log.warn({ count, first: kept[0] }, 'kept files of a deleted torrent')
     // A file that was kept for one of these torrents is now deleted, or listed again.
     const paths = new Set(
-      data ? entries.flatMap(({ fileManager }) => fileManager?.ledger.files.map(fullPath) ?? []) : [],
+      data
+        ? entries
+            .flatMap(({ fileManager }) => fileManager?.ledger.files ?? [])
+            .flatMap((file) => [fullPath(file), file.ownedTarget])
+        : [],
     )
     this.keptFiles = summarizeKeptFiles([
       ...kept,

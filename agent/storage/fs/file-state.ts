@@ -1,7 +1,8 @@
 // What `stat` reports about a file, and the comparisons that detect changes and identify files.
 
 import type { BigIntStats } from 'node:fs'
-import { lstat, stat } from 'node:fs/promises'
+import { lstat, readlink, stat } from 'node:fs/promises'
+import { dirname, isAbsolute, sep } from 'node:path'
 import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 
 /** The part of a file's metadata that the resume data stores to detect changes. */
@@ -51,6 +52,16 @@ export async function statRegularFile(path: string): Promise<FileState | null> {
   } catch {
     return null
   }
+}
+
+/** True if `path` is the symbolic link `link`, or leads through it. Rejects if either leads nowhere. */
+export async function leadsThroughLink(path: string, link: string): Promise<boolean> {
+  // `stat` ends the recursion if the links form a loop.
+  const [entry, { ino }] = await Promise.all([lstat(path), lstat(link), stat(path)])
+  if (!entry.isSymbolicLink()) return false
+  const next = await readlink(path)
+  // `join` would resolve `..` without following the links before it.
+  return entry.ino === ino || leadsThroughLink(isAbsolute(next) ? next : dirname(path) + sep + next, link)
 }
 
 /** Returns the metadata of the regular file at each path, or null if the path is null or has no such file. */

@@ -2,7 +2,7 @@
 
 import { realpath } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { directoryIdOf, type FileState } from '../fs/file-state.ts'
+import { directoryIdOf, type FileState, leadsThroughLink } from '../fs/file-state.ts'
 import { type FileLocation, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
 import { firstPathComponent } from '../guard/registry.ts'
@@ -74,8 +74,11 @@ export async function deleteFiles(
     const directory = await checkedDirectories.getOrInsertComputed(dirname(path), () =>
       checkDirectory(record),
     )
-    // Deleting a symbolic link takes nothing from the torrents that use its target directly.
-    if (others.some((user) => !state.isSymlink || user.symlink)) kept.push({ path, reason: 'shared' })
+    // Deleting a symbolic link takes nothing from the torrents that reach its target in another way.
+    const needs = others.map(
+      ({ ledger, file }) => !state.isSymlink || leadsThroughLink(ledger.pathOf(file), path).catch(() => true),
+    )
+    if ((await Promise.all(needs)).includes(true)) kept.push({ path, reason: 'shared' })
     else if (published) kept.push({ path, reason: 'published' })
     else if (!created && !ownsTarget && !(isExplicit && isVerified))
       kept.push({ path, reason: record.role === 'created' || isExplicit ? 'modified' : 'adopted' })

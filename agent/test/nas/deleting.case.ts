@@ -15,7 +15,7 @@ import {
   singleFileTorrent,
   twoFileTorrent,
 } from '../ownership.case.ts'
-import type { TestTorrent } from '../seeder.case.ts'
+import { type TestTorrent, testTorrent } from '../seeder.case.ts'
 import { CONFIG, deleteWithFiles, replaceWithCopy, type Start, TIMEOUT_MS } from './helpers.case.ts'
 
 /** Adds a second torrent for the same files below `links`, as cross-seed does. */
@@ -44,6 +44,34 @@ export function testDeletedFiles(start: Start): void {
         assert.deepEqual(await deleteWithFiles(f, both[1]!), [])
         assert.deepEqual(fs.readdirSync(f.downloadDir, { recursive: true }), ['links'])
       })
+
+  test('after cross-seeding with symbolic links on several trackers', async (t) => {
+    const [f, torrent] = [await start(t), singleFileTorrent()]
+    const addLinked = async (folder: string, target: string): Promise<TestTorrent> => {
+      const linked = testTorrent('film.mkv', torrent.data, folder)
+      fs.mkdirSync(f.downloadPath(folder))
+      fs.symlinkSync(target, f.downloadPath(`${folder}/film.mkv`))
+      await f.addAndCheck(linked, { folder })
+      return linked
+    }
+    await f.addAndDownload(torrent)
+    const first = await addLinked('first', f.downloadPath('film.mkv'))
+    const second = await addLinked('second', '../film.mkv')
+    const chained = await addLinked('chained', '../second/film.mkv')
+    assert.deepEqual(await deleteWithFiles(f, torrent), ['shared'])
+    assert.deepEqual(await deleteWithFiles(f, first), [])
+    assert.deepEqual(await deleteWithFiles(f, second), ['shared'])
+    await f.assertComplete(chained)
+    assert.deepEqual(await deleteWithFiles(f, chained), [])
+    assert.deepEqual(fs.readdirSync(f.downloadDir, { recursive: true }).sort(), [
+      'chained',
+      'first',
+      'second',
+      'second/film.mkv',
+    ])
+    const { keptFiles } = (await f.client.request({ command: 'list' })).agent
+    assert.deepEqual(keptFiles, [{ path: f.downloadPath('second/film.mkv'), reason: 'shared' }])
+  })
 
   for (const isExplicit of [true, false])
     test(`after cp -r of the library and the state, ${isExplicit ? 'as requested' : 'as its own files'}`, async (t) => {

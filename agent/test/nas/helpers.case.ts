@@ -30,7 +30,7 @@ export async function changeVisibly(path: string, change: (path: string) => void
 /** Deletes a torrent as Sonarr does. Returns the reasons that the web UI gets for the kept files. */
 export async function deleteWithFiles(f: Fixture, { infoHash }: { infoHash: string }): Promise<string[]> {
   const keptFiles = async () => (await f.client.request({ command: 'list' })).agent.keptFiles ?? []
-  const before = await keptFiles()
+  const before = new Set((await keptFiles()).map(({ path, reason }) => path + reason))
   const token = fs.readFileSync(join(f.baseDir, 'data/control-token'), 'utf8').trim()
   const { status } = await fetch(`http://${f.addresses.control}/api/v2/torrents/delete`, {
     method: 'POST',
@@ -38,6 +38,5 @@ export async function deleteWithFiles(f: Fixture, { infoHash }: { infoHash: stri
     body: new URLSearchParams({ hashes: infoHash, deleteFiles: 'true' }),
   })
   assert.equal(status, 200)
-  const after = await keptFiles()
-  return after.slice(0, after.length - before.length).map(({ reason }) => reason)
+  return (await keptFiles()).flatMap(({ path, reason }) => (before.has(path + reason) ? [] : reason))
 }
