@@ -34,9 +34,7 @@ const loadSettings = async () => (await import('./views/settings.tsx')).Settings
 const loadSpeed = async () => (await import('./views/speed.tsx')).Speed
 const loadAllAgents = async () => (await import('./views/all-agents.tsx')).AllAgents
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
-const importKeptFiles = () => import('./components/dialogs/kept-files.tsx')
-const loadKeptFiles = async () => (await importKeptFiles()).KeptFilesDialog
-const loadKeptFilesButton = async () => (await importKeptFiles()).KeptFilesButton
+const loadKeptFiles = async () => (await import('./components/dialogs/kept-files.tsx')).KeptFilesDialog
 const loadDesktop = () => import('./views/desktop/table.tsx')
 const loadTable = async () => (await loadDesktop()).TransferTable
 const loadSidebar = async () => (await loadDesktop()).Sidebar
@@ -168,7 +166,6 @@ function Header() {
           <span class="speed" title={t.up}>
             <Icon name="up" /> {formatRate(row.upBytesPerSecond, locale)}
           </span>
-          {row.keptFiles?.[0] && <Lazy load={loadKeptFilesButton} kept={row.keptFiles} />}
           <button
             type="button"
             class="icon-button"

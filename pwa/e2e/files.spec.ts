@@ -152,7 +152,7 @@ test('lists the files that a removal by another program has kept', async ({ test
   const page = await testbed.openPage(agent.url, PHONE, { bypassCSP: true })
   const button = page.getByRole('button', { name: '1 file was left in place' })
   await button.waitFor()
-  await checkCurrentScreen(page, 'the header with kept files')
+  await checkCurrentScreen(page, 'the list with kept files')
   await button.press('Enter')
   await expect(page.getByRole('dialog')).toContainText(`Published from this file${agent.downloads}/own.bin`)
   await checkCurrentScreen(page, 'the kept files')

@@ -10,7 +10,7 @@ import {
   ReplacePasskey,
   type SettingsProps,
 } from '../components/forms/agent-settings.tsx'
-import { ValueField } from '../components/forms/fields.tsx'
+import { LimitFields } from '../components/forms/fields.tsx'
 import { GoalForm } from '../components/forms/goal.tsx'
 import { Schedule } from '../components/forms/schedule.tsx'
 import { Icon } from '../components/icon.tsx'
@@ -151,23 +151,14 @@ function SpeedLimits({ settings, set }: SettingsProps) {
   return (
     <fieldset>
       <legend>{t.limits}</legend>
-      <ValueField kind="rate" name={t.down} value={settings.down} onChange={(down) => set({ down })} />
-      <ValueField kind="rate" name={t.up} value={settings.up} onChange={(up) => set({ up })} />
+      <LimitFields limits={settings} onChange={set} />
       <h2>{t.alternativeLimits}</h2>
       <p class="hint">
         {(alternative.down ?? alternative.up) === null && t.chooseLimit} {t.lowerLimit}
       </p>
-      <ValueField
-        kind="rate"
-        name={t.down}
-        value={alternative.down}
-        onChange={(down) => set({ alternative: { ...alternative, down } })}
-      />
-      <ValueField
-        kind="rate"
-        name={t.up}
-        value={alternative.up}
-        onChange={(up) => set({ alternative: { ...alternative, up } })}
+      <LimitFields
+        limits={alternative}
+        onChange={(changed) => set({ alternative: { ...alternative, ...changed } })}
       />
       <Schedule
         times={alternative.schedule}

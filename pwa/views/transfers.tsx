@@ -20,6 +20,9 @@ import {
 /** Must match `--row-height` in the styles. */
 const ROW_HEIGHT_REM = 5.25
 const loadBulkActions = async () => (await import('./bulk-actions.tsx')).BulkActions
+const loadKeptFilesButton = async () => (await import('../components/dialogs/kept-files.tsx')).KeptFilesButton
+
+export const KeptFiles = () => agent.value?.keptFiles?.[0] && <Lazy load={loadKeptFilesButton} />
 
 export function Transfers() {
   const t = messages.value
@@ -29,6 +32,7 @@ export function Transfers() {
     <section aria-label={t.transfers}>
       <h1 class="visually-hidden">{t.transfers}</h1>
       {empty ? null : <Toolbar />}
+      <KeptFiles />
       {agent.value === null ? (
         <LoadingSkeleton />
       ) : empty ? (

@@ -5,21 +5,17 @@ import { useState } from 'preact/hooks'
 import { send, showCommandError } from '../../state/outbox.ts'
 import '../../styles/screens.css'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { ValueField } from '../forms/fields.tsx'
+import { LimitFields } from '../forms/fields.tsx'
 import { Dialog } from './dialog.tsx'
 
 type Props = { readonly alternative: Settings['alternative']; readonly close: () => void }
 
 export function AlternativeLimitsDialog({ alternative, close }: Props) {
   const t = lazyMessages.value
-  const [down, setDown] = useState<number | null>(null)
-  const [up, setUp] = useState<number | null>(null)
+  const [limits, setLimits] = useState(alternative)
   const apply = (event: Event): void => {
-    if (down === null && up === null) event.preventDefault()
-    else
-      send({ command: 'settings', alternative: { ...alternative, down, up, on: true } }).catch(
-        showCommandError,
-      )
+    if ((limits.down ?? limits.up) === null) event.preventDefault()
+    else send({ command: 'settings', alternative: { ...limits, on: true } }).catch(showCommandError)
   }
   return (
     <Dialog title={t.useAlternativeLimits} onClose={close}>
@@ -27,8 +23,7 @@ export function AlternativeLimitsDialog({ alternative, close }: Props) {
         <p class="hint">
           {t.chooseLimit} {t.lowerLimit}
         </p>
-        <ValueField kind="rate" name={t.down} value={down} onChange={setDown} />
-        <ValueField kind="rate" name={t.up} value={up} onChange={setUp} />
+        <LimitFields limits={limits} onChange={(changed) => setLimits({ ...limits, ...changed })} />
         <div class="actions">
           <button type="button" onClick={close}>
             {t.cancel}

@@ -5,20 +5,18 @@ import { keptFiles, showKeptFiles } from '../../state/toast.ts'
 import { Dialog } from './dialog.tsx'
 import '../../styles/screens.css'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { Icon } from '../icon.tsx'
+import { agent } from '../../state/store.ts'
 
 /** Opens the list of the files that recent removals have kept, also those by other tools and by goals. */
-export function KeptFilesButton({ kept }: Pick<KeptFiles, 'kept'>) {
-  const label = lazyMessages.value.filesKept(kept.length)
+export function KeptFilesButton() {
+  const { keptFiles: kept = [] } = agent.value!
   return (
     <button
       type="button"
       aria-haspopup="dialog"
-      aria-label={label}
-      title={label}
       onClick={() => showKeptFiles({ kept, keptCount: kept.length })}
     >
-      <Icon name="file" /> {kept.length}
+      {lazyMessages.value.filesKept(kept.length)}
     </button>
   )
 }

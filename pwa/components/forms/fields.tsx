@@ -75,6 +75,26 @@ export function ValueField<Kind extends FieldKind>(props: ValueFieldProps<Kind>)
   )
 }
 
+type Limits = Record<'down' | 'up', number | null | undefined>
+
+/** The fields for a download limit and an upload limit. `onChange` gets the one that has changed. */
+export const LimitFields = ({
+  limits,
+  onChange,
+}: {
+  limits: Limits
+  onChange: (changed: object) => unknown
+}) =>
+  (['down', 'up'] as const).map((key) => (
+    <ValueField
+      key={key}
+      kind="rate"
+      name={lazyMessages.value[key]}
+      value={limits[key]}
+      onChange={(limit) => onChange({ [key]: limit })}
+    />
+  ))
+
 /** A text field with a button, which adds an item to a list. */
 export function AddField({ name, onAdd }: { name: string; onAdd: (text: string) => Promise<unknown> }) {
   const id = useId()

@@ -7,31 +7,22 @@ import { useEffect, useState } from 'preact/hooks'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send, showCommandError } from '../../state/outbox.ts'
 import { Switch } from '../switch.tsx'
-import { ValueField } from './fields.tsx'
+import { LimitFields } from './fields.tsx'
 import { GoalForm } from './goal.tsx'
 import { Labels } from './labels.tsx'
 
 type Props = { readonly rows: readonly TorrentRow[] }
 
 export function TorrentOptions({ rows }: Props) {
-  const t = lazyMessages.value
   const torrents = rows.map(({ infoHash }) => infoHash)
   const commonLimit = (limit: 'downLimit' | 'upLimit') =>
     rows.every((row) => row[limit] === rows[0]![limit]) ? rows[0]![limit] : undefined
   return (
     <>
       <Labels torrents={torrents} labels={[...new Set(rows.flatMap(({ labels }) => labels))].sort()} />
-      <ValueField
-        kind="rate"
-        name={t.down}
-        value={commonLimit('downLimit')}
-        onChange={(down) => send({ command: 'limit', torrents, down })}
-      />
-      <ValueField
-        kind="rate"
-        name={t.up}
-        value={commonLimit('upLimit')}
-        onChange={(up) => send({ command: 'limit', torrents, up })}
+      <LimitFields
+        limits={{ down: commonLimit('downLimit'), up: commonLimit('upLimit') }}
+        onChange={(changed) => send({ command: 'limit', torrents, ...changed })}
       />
       {rows[0]!.goal !== undefined && <OwnGoal rows={rows} />}
     </>

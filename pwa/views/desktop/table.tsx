@@ -12,6 +12,7 @@ import { language, messages } from '../../state/preferences.ts'
 import { openDialog, selectedTorrents, visibleSelectedTorrents } from '../../state/selected.ts'
 import { changeSelection, route, rowOf, selection, visibleTorrents } from '../../state/store.ts'
 import { viewState } from '../../storage/view-state.ts'
+import { KeptFiles } from '../transfers.tsx'
 import { COLUMNS, type ColumnName, visibleColumns } from './columns.tsx'
 import { cursor, openContextMenu, openDetails, rowElementId, selectRow } from './cursor.ts'
 
@@ -45,6 +46,7 @@ export function TransferTable() {
         <span role="status">
           {torrents.length > 0 ? t.selectedOf(torrents.length, count) : t.selectedCount(count)}
         </span>
+        <KeptFiles />
         <button type="button" onClick={() => openDialog('shortcuts', [])}>
           {t.shortcuts}
         </button>

@@ -12,7 +12,7 @@ export function Conflict({ infoHash }: { infoHash: string }) {
     setTimeout(() => document.getElementById('title')?.focus())
   }
   return (
-    <section class="note" aria-labelledby="conflict">
+    <section aria-labelledby="conflict">
       <p id="conflict">{t.text}</p>
       <div class="actions">
         <button type="button" onClick={() => choose({ keepBoth: true })}>
