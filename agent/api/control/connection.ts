@@ -111,8 +111,8 @@ export class ControlConnection implements FeedSubscriber {
     if (!this.isClosed) this.options.socket.send(message)
   }
 
-  isSendBufferFull(): boolean {
-    return this.options.socket.bufferedAmount > BACKPRESSURE_THRESHOLD_BYTES
+  isSendBufferFull(ignoredBytes = 0): boolean {
+    return this.options.socket.bufferedAmount - ignoredBytes > BACKPRESSURE_THRESHOLD_BYTES
   }
 
   onClose(): void {

@@ -64,3 +64,31 @@ test('a slow subscriber that missed patches gets a new snapshot and ends with th
   assert.equal(quick.torrents.size, 0)
   feed.unsubscribe(quick)
 })
+
+test('a snapshot that takes several intervals to deliver is not sent again and again', (t) => {
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const rows = Array.from({ length: 10_000 }, (_, i) => makeTorrentRow(`ñ${i}`, 0))
+  const feed = new StateFeed({ getAgentRow: () => ({}) as AgentRow, listTorrentRows: () => rows.values() })
+  const slow = new FakeSubscriber()
+  let bufferedBytes = 0
+  const runIntervals = (count: number, deliveredBytes: number): void => {
+    for (let i = 0; i < count; i++) {
+      bufferedBytes = Math.max(0, bufferedBytes - deliveredBytes)
+      rows[0] = makeTorrentRow('ñ0', rows[0]!.peers + 1)
+      feed.broadcastChanges()
+    }
+  }
+  feed.subscribe({
+    send(message) {
+      bufferedBytes += Buffer.byteLength(message)
+      slow.send(message)
+    },
+    isSendBufferFull: (ignoredBytes = 0) => bufferedBytes - ignoredBytes > 1000,
+  })
+  runIntervals(30, 50_000)
+  assert.equal(slow.receivedSnapshotCount, 1)
+  // A client that falls further behind gets one more snapshot.
+  bufferedBytes = 1_000_000
+  runIntervals(60, 50_000)
+  assert.deepEqual([slow.receivedSnapshotCount, slow.torrents.get('ñ0')!.peers], [2, 90])
+})

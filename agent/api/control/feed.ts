@@ -12,8 +12,8 @@ export const DATA_SAVER_INTERVAL_MS = 5000
 
 export type FeedSubscriber = {
   send(message: string): void
-  /** True if the subscriber's send buffer is too full for further messages. */
-  isSendBufferFull(): boolean
+  /** True if the subscriber's send buffer is too full for further messages, even without `ignoredBytes`. */
+  isSendBufferFull(ignoredBytes?: number): boolean
 }
 
 export class StateFeed {
@@ -24,6 +24,7 @@ export class StateFeed {
   private readonly lastRowsByInfoHash = new Map<string, TorrentRow>()
   private lastAgentRow: AgentRow | null = null
   private lastPatchNumber = 0
+  private lastSnapshotBytes = 0
   private broadcastTimer: NodeJS.Timeout | undefined
   private readonly patchIntervalMs: number
 
@@ -56,9 +57,12 @@ export class StateFeed {
     const patch = this.computePatch()
     const message = patch === null ? '' : JSON.stringify(patch)
     for (const subscriber of this.subscribers)
-      if (subscriber.isSendBufferFull()) {
-        if (patch !== null) this.subscribersNeedingSnapshot.add(subscriber)
-      } else if (this.subscribersNeedingSnapshot.has(subscriber)) this.sendSnapshot(subscriber)
+      if (this.subscribersNeedingSnapshot.has(subscriber)) {
+        if (!subscriber.isSendBufferFull()) this.sendSnapshot(subscriber)
+      }
+      // A large snapshot fills the buffer by itself. If it counted, each one would cause the next.
+      else if (patch !== null && subscriber.isSendBufferFull(this.lastSnapshotBytes))
+        this.subscribersNeedingSnapshot.add(subscriber)
       else if (patch !== null) subscriber.send(message)
   }
 
@@ -70,7 +74,9 @@ export class StateFeed {
       agent: this.lastAgentRow!,
       torrents: [...this.lastRowsByInfoHash.values()],
     }
-    subscriber.send(JSON.stringify(state))
+    const message = JSON.stringify(state)
+    this.lastSnapshotBytes = Buffer.byteLength(message)
+    subscriber.send(message)
   }
 
   private computePatch(): Patch | null {
