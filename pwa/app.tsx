@@ -35,6 +35,7 @@ const loadSpeed = async () => (await import('./views/speed.tsx')).Speed
 const loadAllAgents = async () => (await import('./views/all-agents.tsx')).AllAgents
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
 const loadKeptFiles = async () => (await import('./components/dialogs/kept-files.tsx')).KeptFilesDialog
+const loadKeptFilesButton = async () => (await import('./components/dialogs/kept-files.tsx')).KeptFilesButton
 const loadDesktop = () => import('./views/desktop/table.tsx')
 const loadTable = async () => (await loadDesktop()).TransferTable
 const loadSidebar = async () => (await loadDesktop()).Sidebar
@@ -67,7 +68,9 @@ export function App() {
       <Header />
       {isSplitView ? (
         <main class="split-view">
-          <Lazy load={loadTable} />
+          <Lazy load={loadTable}>
+            <KeptFiles />
+          </Lazy>
           {current.screen === 'torrent' && (
             <div class="scroll-area" key={current.infoHash}>
               <Screen route={current} />
@@ -141,9 +144,15 @@ function Screen({ route: current }: { route: Route }) {
     case 'cluster':
       return <Lazy key="cluster" load={loadCluster} />
     default:
-      return <Transfers />
+      return (
+        <Transfers>
+          <KeptFiles />
+        </Transfers>
+      )
   }
 }
+
+const KeptFiles = () => agent.value?.keptFiles?.[0] && <Lazy load={loadKeptFilesButton} />
 
 function Header() {
   const row = agent.value

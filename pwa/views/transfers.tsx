@@ -1,5 +1,6 @@
 // The transfers screen: the agent's torrents with search, sorting and filters.
 
+import type { ComponentChildren } from 'preact'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { VirtualList } from '../components/list.tsx'
@@ -20,11 +21,9 @@ import {
 /** Must match `--row-height` in the styles. */
 const ROW_HEIGHT_REM = 5.25
 const loadBulkActions = async () => (await import('./bulk-actions.tsx')).BulkActions
-const loadKeptFilesButton = async () => (await import('../components/dialogs/kept-files.tsx')).KeptFilesButton
 
-export const KeptFiles = () => agent.value?.keptFiles?.[0] && <Lazy load={loadKeptFilesButton} />
-
-export function Transfers() {
+/** `children` appear above the list. */
+export function Transfers({ children }: { children: ComponentChildren }) {
   const t = messages.value
   const keys = visibleTorrents.value
   const empty = filterCounts.value.all === 0
@@ -32,7 +31,7 @@ export function Transfers() {
     <section aria-label={t.transfers}>
       <h1 class="visually-hidden">{t.transfers}</h1>
       {empty ? null : <Toolbar />}
-      <KeptFiles />
+      {children}
       {agent.value === null ? (
         <LoadingSkeleton />
       ) : empty ? (

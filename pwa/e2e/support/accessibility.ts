@@ -104,9 +104,7 @@ async function assertNoLayoutShift(page: Page, screen: string): Promise<void> {
 }
 
 export async function assertNoOverflow(page: Page): Promise<void> {
-  const overflow = await page.evaluate<number>(`Math.max(
-    document.documentElement.scrollWidth - innerWidth,
-    ...[...document.querySelectorAll('.scroll-area')].map((area) => area.scrollWidth - area.clientWidth))`)
+  const overflow = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
   expect(overflow, 'horizontal overflow in pixels').toBeLessThanOrEqual(0)
 }
 

@@ -1,5 +1,6 @@
 // The transfers screen in a wide window: a toolbar and a table that renders only the rows in view.
 
+import type { ComponentChildren } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { ActionButton, DialogButton } from '../../components/command-button.tsx'
 import { Icon } from '../../components/icon.tsx'
@@ -12,7 +13,6 @@ import { language, messages } from '../../state/preferences.ts'
 import { openDialog, selectedTorrents, visibleSelectedTorrents } from '../../state/selected.ts'
 import { changeSelection, route, rowOf, selection, visibleTorrents } from '../../state/store.ts'
 import { viewState } from '../../storage/view-state.ts'
-import { KeptFiles } from '../transfers.tsx'
 import { COLUMNS, type ColumnName, visibleColumns } from './columns.tsx'
 import { cursor, openContextMenu, openDetails, rowElementId, selectRow } from './cursor.ts'
 
@@ -24,7 +24,8 @@ const ROW_HEIGHT_REM = 1.75
 const OVERSCAN_ROWS = 8
 const loadColumnPicker = async () => (await import('./column-picker.tsx')).ColumnPicker
 
-export function TransferTable() {
+/** `children` appear in the status bar. */
+export function TransferTable({ children }: { children: ComponentChildren }) {
   const t = messages.value
   const torrents = visibleSelectedTorrents()
   const count = visibleTorrents.value.length
@@ -46,7 +47,7 @@ export function TransferTable() {
         <span role="status">
           {torrents.length > 0 ? t.selectedOf(torrents.length, count) : t.selectedCount(count)}
         </span>
-        <KeptFiles />
+        {children}
         <button type="button" onClick={() => openDialog('shortcuts', [])}>
           {t.shortcuts}
         </button>
