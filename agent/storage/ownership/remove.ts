@@ -5,7 +5,9 @@ import { dirname, join } from 'node:path'
 import { directoryIdOf, type FileState, leadsThroughLink } from '../fs/file-state.ts'
 import { type FileLocation, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
-import { firstPathComponent } from '../guard/registry.ts'
+
+import { firstPathComponent, type TorrentUsingFile } from '../guard/registry.ts'
+
 import { recoverInterruptedTransfers } from '../guard/transfer.ts'
 import { type FileInspectionResult, inspectTorrentFiles, type TorrentFilesContext } from './inspect.ts'
 import { type PrepareFilesOptions, preferredFilePaths } from './place.ts'
@@ -74,11 +76,7 @@ export async function deleteFiles(
     const directory = await checkedDirectories.getOrInsertComputed(dirname(path), () =>
       checkDirectory(record),
     )
-    // Deleting a symbolic link takes nothing from the torrents that reach its target in another way.
-    const needs = others.map(
-      ({ ledger, file }) => !state.isSymlink || leadsThroughLink(ledger.pathOf(file), path).catch(() => true),
-    )
-    if ((await Promise.all(needs)).includes(true)) kept.push({ path, reason: 'shared' })
+    if (await isNeededBy(others, path, state)) kept.push({ path, reason: 'shared' })
     else if (published) kept.push({ path, reason: 'published' })
     else if (!created && !ownsTarget && !(isExplicit && isVerified))
       kept.push({ path, reason: record.role === 'created' || isExplicit ? 'modified' : 'adopted' })
@@ -113,6 +111,13 @@ export async function deleteFiles(
     isAllGone ? vacated.concat(await deletePaddingFiles(ledger, paths, ledger.files)) : vacated,
   )
   return { deleted, kept, error }
+}
+
+/** Deleting a symbolic link takes nothing from the torrents that reach its target in another way. */
+async function isNeededBy(users: readonly TorrentUsingFile[], path: string, { isSymlink }: FileState) {
+  for (const { ledger, file } of users)
+    if (!isSymlink || (await leadsThroughLink(ledger.pathOf(file), path).catch(() => true))) return true
+  return false
 }
 
 /**
