@@ -72,9 +72,7 @@ export function decideFileOwnership(facts: FileOwnershipFacts): OwnershipDecisio
   const isCopy = !matchesStoredFileId(currentStat, record.id)
   // A recorded download that passes its hashes stays the agent's, wherever its inode came from. But a
   // complete file that has replaced an unfinished download is the user's.
-  const isOwn = complete
-    ? !isCopy || record.dirty || evidence.wasCompleteInResumeData
-    : holdsOnlyOwnWrites(facts, isCopy)
+  const isOwn = complete ? !isCopy || evidence.wasCompleteInResumeData : holdsOnlyOwnWrites(facts, isCopy)
   if (isOwn && isWritableRole(record.role) && !currentStat.isSymlink) return record.role as OwnershipDecision
   // Recognize an empty file that the agent created just before a crash, without recording it. The ledger then
   // has no record of the file, or still has the ID of an earlier, deleted file at that path.

@@ -214,11 +214,15 @@ export function testSharedPaths(start: Start): void {
 }
 
 export function testKeptFiles(start: Start): void {
-  test("the user's own copy that has replaced an unfinished download, unless the request is explicit", async (t) => {
+  test("the user's own copy that has replaced an unfinished download, from `remove --data`", async (t) => {
     const [f, torrent] = [await start(t), singleFileTorrent()]
     await f.addAndCheck(torrent)
     await f.fetchFromSeeder(torrent, 1)
+    // Restoring this ledger makes the stop look like a crash.
+    const ledgerPath = join(f.baseDir, `data/torrents/${torrent.infoHash}.files`)
+    const ledger = fs.readFileSync(ledgerPath)
     await f.stopAgent()
+    fs.writeFileSync(ledgerPath, ledger)
     f.writeFiles({ mine: torrent.data })
     fs.renameSync(f.downloadPath('mine'), f.downloadPath('film.mkv'))
     await f.restartAgent()
