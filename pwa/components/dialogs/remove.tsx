@@ -6,6 +6,7 @@ import { send, showCommandError, undoLastCommand } from '../../state/outbox.ts'
 import { closeDialog, selectedTorrents } from '../../state/selected.ts'
 import { route } from '../../state/store.ts'
 import { showToast, TOAST_DURATION_MS } from '../../state/toast.ts'
+import { Switch } from '../switch.tsx'
 import { Dialog, type TorrentDialogProps } from './dialog.tsx'
 
 export function RemoveDialog({ torrents, name }: TorrentDialogProps) {
@@ -26,9 +27,7 @@ export function RemoveDialog({ torrents, name }: TorrentDialogProps) {
       <p>
         <bdi>{name}</bdi>
       </p>
-      <label class="switch">
-        <input type="checkbox" checked={data} onChange={() => setData(!data)} /> {t.removeData}
-      </label>
+      <Switch name={t.removeData} on={data} onChange={setData} />
       <label class="switch">
         <input
           type="checkbox"

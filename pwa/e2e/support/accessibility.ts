@@ -103,9 +103,17 @@ async function assertNoLayoutShift(page: Page, screen: string): Promise<void> {
   expect(shifted, `layout shift of ${screen}`).toBeLessThanOrEqual(MAX_LAYOUT_SHIFT)
 }
 
+/** Asserts that the page does not scroll sideways, and that its scrolling area cuts nothing off. */
 export async function assertNoOverflow(page: Page): Promise<void> {
-  const overflow = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
-  expect(overflow, 'horizontal overflow in pixels').toBeLessThanOrEqual(0)
+  const overflow = await page.evaluate<string[]>(`
+    [document.documentElement, ...document.querySelectorAll('.scroll-area')]
+      .filter((area) => area.scrollWidth > area.clientWidth)
+      .map((area) => {
+        const wide = [...area.querySelectorAll('*')].filter((each) =>
+          each.scrollWidth > each.clientWidth + 1 && getComputedStyle(each).overflowX === 'visible')
+        return location.hash + ': ' + (wide.at(-1) ?? area).outerHTML.slice(0, 200)
+      })`)
+  expect.soft(overflow, 'elements that overflow horizontally').toEqual([])
 }
 
 /**

@@ -80,7 +80,7 @@ export async function waitForRow(
 ): Promise<TorrentRow> {
   return await program.until(`${name} is ${state}`, TIMEOUT_MS, async () => {
     const row = (await client.list()).torrents.find((torrent) => torrent.name === name)
-    assert.notEqual(row?.state, 'failed', `${name}: ${row?.problem}`)
+    if (state !== 'failed') assert.notEqual(row?.state, 'failed', `${name}: ${row?.problem}`)
     return row?.state === state ? row : undefined
   })
 }

@@ -74,6 +74,14 @@ async function fillLibrary({ files, announce }: Scene, client: OtherClient, peer
   return { renamed, uploadedBytes }
 }
 
+/** A torrent whose file was edited stops, and downloads to a copy once the user has chosen that. */
+async function keepBothVersions(agent: RunningAgent, name: string): Promise<void> {
+  const { hasConflict, infoHash } = await waitForRow(agent, name, 'failed')
+  assert.ok(hasConflict)
+  await agent.client.request({ command: 'verify', torrents: [infoHash], keepBoth: true })
+  await waitForRow(agent, name, 'downloading')
+}
+
 async function importMixedLibrary(scene: Scene, client: OtherClient): Promise<void> {
   const { home, files } = scene
   const [peer, first] = await Promise.all([
@@ -121,7 +129,7 @@ async function importMixedLibrary(scene: Scene, client: OtherClient): Promise<vo
     assert.deepEqual(trackers.map(({ url }) => url).sort(), urls.toSorted())
   }
   await waitForRow(agent, 'skipping', 'seeding')
-  await waitForRow(agent, 'edited', 'downloading')
+  await keepBothVersions(agent, 'edited')
   const peers = [`127.0.0.1:${(await peer.client.list()).agent.listenPort}`]
   await agent.client.request({ command: 'add-peers', torrent: hashOf('partial'), peers })
   assert.equal(
