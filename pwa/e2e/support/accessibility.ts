@@ -103,7 +103,7 @@ async function assertNoLayoutShift(page: Page, screen: string): Promise<void> {
   expect(shifted, `layout shift of ${screen}`).toBeLessThanOrEqual(MAX_LAYOUT_SHIFT)
 }
 
-/** Asserts that the page does not scroll sideways, and that its scrolling area cuts nothing off. */
+/** Asserts that nothing scrolls sideways, and that the scrolling area cuts nothing off. */
 export async function assertNoOverflow(page: Page): Promise<void> {
   const overflow = await page.evaluate<string[]>(`
     [document.documentElement, ...document.querySelectorAll('.scroll-area')]
