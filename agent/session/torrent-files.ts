@@ -43,7 +43,6 @@ import {
 import { countSetBits } from '../torrent/state/bitfield.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import type { SessionContext } from './context.ts'
-import { nonPadFileIndexes } from './state/priorities.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
 /** Metadata with the v2 piece layers, if they are known. */
@@ -193,15 +192,18 @@ export class TorrentFiles {
   /** The path of the torrent's only file, or else of the directory that has all of its files. */
   get contentPath(): string | null {
     const { hasFinalPaths, files, contents } = this.ledger
-    const visible = nonPadFileIndexes(contents)
-    if (visible.length === 0) return null
-    const root = hasFinalPaths ? files[visible[0]!]!.root : this.owner.record.folder
-    const path = this.relativePathOf(visible[0]!)
-    if (visible.length === 1) return join(root, path)
+    const isVisible = ({ padding }: Contents['files'][number]): boolean => !padding
+    const [first, last] = [contents.files.findIndex(isVisible), contents.files.findLastIndex(isVisible)]
+    if (first < 0) return null
+    const root = hasFinalPaths ? files[first]!.root : this.owner.record.folder
+    const path = this.relativePathOf(first)
+    if (first === last) return join(root, path)
     const top = firstPathComponent(path)
+    const prefix = top + sep
     // Expected paths are costly to compute, so the last one stands for the others.
-    const others = hasFinalPaths ? visible : visible.slice(-1)
-    return others.every((file) => this.relativePathOf(file).startsWith(top + sep)) ? join(root, top) : root
+    for (let file = hasFinalPaths ? first : last; file <= last; file++)
+      if (!contents.files[file]!.padding && !this.relativePathOf(file).startsWith(prefix)) return root
+    return join(root, top)
   }
 
   /** Returns the directory to check next. A new torrent uses files that are already at its destination. */

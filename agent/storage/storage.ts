@@ -24,6 +24,8 @@ const DISK_RETRY_INTERVAL_MS = 1000
 const MAX_RESUME_SAVE_DELAY_MS = 30_000
 /** Delay before the resume data is saved once the download, or the final check of a file, completes. */
 const SAVE_DELAY_AFTER_COMPLETION_MS = 500
+/** The cost of a save grows with the number of files, so a torrent with very many is saved less often. */
+const MIN_SAVE_DELAY_MS_PER_FILE = 0.1
 
 /**
  * Events that the store sends to its torrent. Most of them mirror events in `agent/torrent/state/events.ts`.
@@ -379,7 +381,8 @@ export class TorrentStore implements MemoryConsumer {
 
   private scheduleResumeDataSave(withinMs: number): void {
     if (this.resumeWriter === null || this.closeController.signal.aborted) return
-    const atMs = performance.now() + withinMs
+    const delayMs = Math.max(withinMs, this.fileSet.layout.contents.files.length * MIN_SAVE_DELAY_MS_PER_FILE)
+    const atMs = performance.now() + delayMs
     if (this.scheduledSave !== null && this.scheduledSave.atMs <= atMs) return
     if (this.scheduledSave !== null) clearTimeout(this.scheduledSave.timer)
     const timer = setTimeout(() => {
@@ -387,7 +390,7 @@ export class TorrentStore implements MemoryConsumer {
       // If saving the resume data fails, retry later without reporting it. Data writes already report disk
       // errors, and the previous resume data is still valid.
       this.saveResumeData().catch(() => this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS))
-    }, withinMs)
+    }, delayMs)
     this.scheduledSave = { atMs, timer: timer.unref() }
   }
 

@@ -2,88 +2,56 @@
 // themselves. Requires root for loop devices, and mergerfs as a FUSE file system that can be stopped.
 
 import assert from 'node:assert/strict'
-import { execFileSync, spawn, spawnSync } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
-import { Fixture, singleFileTorrent, twoFileTorrent } from './ownership.case.ts'
-import { type TestTorrent, testTorrent } from './seeder.case.ts'
-
-const NEEDS_ROOT = { skip: process.getuid?.() !== 0 && 'root: needed to mount a loop device' }
-const NEEDS_MERGERFS = { skip: NEEDS_ROOT.skip || (!hasProgram('mergerfs') && 'mergerfs: not installed') }
+import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from './disks.case.ts'
+import {
+  Fixture,
+  fileContentsByPath,
+  manyFilesTorrent,
+  singleFileTorrent,
+  twoFileTorrent,
+} from './ownership.case.ts'
+import { testTorrent } from './seeder.case.ts'
 
 const isDiskFull = ({ problem }: TorrentRow): boolean => /^the disk is full/.test(problem ?? '')
 
-/** Mounts a new ext4 file system on a loop device. Call it after creating the fixture, which ends first. */
-function mountDisk(t: TestContext, megabytes = 16) {
-  const base = fs.mkdtempSync(join(tmpdir(), 'skep-disk-'))
-  const [image, path] = [join(base, 'image'), join(base, 'a disk')]
-  fs.mkdirSync(path)
-  execFileSync('mkfs.ext4', ['-q', '-m0', '-b4096', image, `${megabytes}M`])
-  const disk = {
-    path,
-    mount: () => execFileSync('mount', ['-o', 'loop', image, path]),
-    unmount: () => spawnSync('umount', ['-l', path]),
-    /** Uses up all blocks. Syncing releases those that ext4 has reserved for delayed allocation. */
-    fill() {
-      for (const size of ['1M', '4k', '4k']) {
-        spawnSync('dd', ['if=/dev/zero', `of=${path}/filler`, `bs=${size}`, 'oflag=append', 'conv=notrunc'])
-        execFileSync('sync', ['-f', path])
-      }
-      assert.equal(fs.statfsSync(path).bavail, 0)
-    },
-    free: () => fs.rmSync(join(path, 'filler')),
-  }
-  disk.mount()
-  t.after(() => {
-    disk.unmount()
-    fs.rmSync(base, { recursive: true })
-  })
-  return disk
-}
+const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) => Promise<void>> = {
+  async 'starts, seeds and deletes when the disk with its state is full'(t, mountDisk) {
+    const f = await Fixture.createWithoutAgent(t)
+    const disk = mountDisk(t)
+    const config = { dataDir: join(disk.path, 'data'), shareDirs: [disk.path] }
+    await f.restartAgent(config)
+    const [large, other, waiting] = [
+      testTorrent('large', randomBytes(2 << 20)),
+      twoFileTorrent(),
+      singleFileTorrent(),
+    ]
+    await f.addAndDownload(large, { folder: disk.path })
+    await f.addAndDownload(other)
+    await f.addAndCheck(waiting)
+    await f.stopAgent()
+    // After a crash, a ledger can end in an incomplete line, and the next start must rewrite it.
+    for (const { infoHash } of [large, other, waiting])
+      fs.appendFileSync(join(config.dataDir, 'torrents', `${infoHash}.files`), '{')
+    fs.utimesSync(f.downloadPath(other.files[0]!.path), 1, 1)
+    disk.fill()
+    await f.restartAgent(config)
+    assert.equal((await f.waitUntilChecked(other)).state, 'seeding')
+    await f.connectSeeder(waiting)
+    assert.ok((await f.waitForState(waiting, isDiskFull)).problem!.includes(config.dataDir))
+    assert.equal((await f.removeWithData(large))?.deleted, 1)
+    await f.assertComplete(waiting)
+  },
 
-async function connectSeeder(f: Fixture, torrent: TestTorrent): Promise<void> {
-  f.seeder.offerPieces(torrent)
-  await f.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers: [f.seeder.address] })
-}
-
-test('starts, seeds and deletes when the disk with its state is full', NEEDS_ROOT, async (t) => {
-  const f = await Fixture.createWithoutAgent(t)
-  const disk = mountDisk(t)
-  const config = { dataDir: join(disk.path, 'data'), shareDirs: [disk.path] }
-  await f.restartAgent(config)
-  const [large, other, waiting] = [
-    testTorrent('large', randomBytes(2 << 20)),
-    twoFileTorrent(),
-    singleFileTorrent(),
-  ]
-  await f.addAndDownload(large, { folder: disk.path })
-  await f.addAndDownload(other)
-  await f.addAndCheck(waiting)
-  await f.stopAgent()
-  // After a crash, a ledger can end in an incomplete line, and the next start must rewrite it.
-  for (const { infoHash } of [large, other, waiting])
-    fs.appendFileSync(join(config.dataDir, 'torrents', `${infoHash}.files`), '{')
-  fs.utimesSync(f.downloadPath(other.files[0]!.path), 1, 1)
-  disk.fill()
-  await f.restartAgent(config)
-  assert.equal((await f.waitUntilChecked(other)).state, 'seeding')
-  await connectSeeder(f, waiting)
-  assert.ok((await f.waitForState(waiting, isDiskFull)).problem!.includes(config.dataDir))
-  assert.equal((await f.removeWithData(large))?.deleted, 1)
-  await f.assertComplete(waiting)
-})
-
-test(
-  'downloads on a full disk leave the buffer memory to a download on another disk',
-  NEEDS_ROOT,
-  async (t) => {
+  async 'downloads on a full disk leave the buffer memory to a download on another disk'(t, mountDisk) {
     const f = await Fixture.createWithoutAgent(t)
     const disk = mountDisk(t, 96)
     await f.restartAgent({ shareDirs: [disk.path] })
@@ -92,7 +60,7 @@ test(
     const blocked = [...'abcdefghij'].map((name) => testTorrent(name, randomBytes(6 << 20), '', 4 << 20))
     for (const torrent of blocked) {
       await f.addAndCheck(torrent, { folder: disk.path })
-      await connectSeeder(f, torrent)
+      await f.connectSeeder(torrent)
     }
     for (const torrent of blocked) await f.waitForState(torrent, isDiskFull)
     await f.addAndDownload(testTorrent('other', randomBytes(2 << 20)))
@@ -100,71 +68,127 @@ test(
     // The seeder is still connected, so it was not blamed for the pieces that could not be written.
     for (const torrent of blocked) await f.assertComplete(torrent)
   },
-)
 
-test('a full disk holds its queued downloads, and gives the slot to another disk', NEEDS_ROOT, async (t) => {
+  async 'a full disk holds its queued downloads, and gives the slot to another disk'(t, mountDisk) {
+    const f = await Fixture.createWithoutAgent(t)
+    const disk = mountDisk(t)
+    await f.restartAgent({ shareDirs: [disk.path] })
+    const queue = { maxDownloads: 1, maxSeeds: null, stalledAfterSeconds: 1 }
+    await f.client.request({ command: 'settings', queue: { ...queue, stalledAfterSeconds: 600 } })
+    const [first, second, elsewhere] = [
+      singleFileTorrent('a'),
+      singleFileTorrent('b'),
+      singleFileTorrent('c'),
+    ]
+    for (const torrent of [first, second]) await f.addAndCheck(torrent, { folder: disk.path })
+    await f.addAndCheck(elsewhere)
+    disk.fill()
+    await f.connectSeeder(first)
+    await f.waitForState(first, isDiskFull)
+    await f.client.request({ command: 'settings', queue })
+    await f.waitForState(elsewhere, ({ state }) => state !== 'queued')
+    await f.fetchFromSeeder(elsewhere)
+    await sleep(2000)
+    assert.equal((await f.waitUntilChecked(second)).state, 'queued')
+    disk.free()
+    await f.assertComplete(first)
+    await f.waitForState(second, ({ state }) => state !== 'queued')
+  },
+
+  async 'a download that cannot create its directory starts when there is space'(t, mountDisk) {
+    const f = await Fixture.createWithoutAgent(t)
+    const disk = mountDisk(t)
+    await f.restartAgent({ shareDirs: [disk.path] })
+    disk.fill()
+    const torrent = twoFileTorrent()
+    assert.ok(isDiskFull(await f.addAndCheck(torrent, { folder: join(disk.path, 'new') })))
+    disk.free()
+    await f.waitForState(torrent, 'downloading')
+  },
+
+  async 'nothing is downloaded or moved below the mount point of a missing disk'(t, mountDisk) {
+    const f = await Fixture.createWithoutAgent(t)
+    const disk = mountDisk(t)
+    const config = { shareDirs: [disk.path] }
+    await f.restartAgent(config)
+    const [beforeRestart, afterRestart, moved] = ['a', 'b', 'c'].map((name) => singleFileTorrent(name))
+    await f.addAndDownload(moved!)
+    disk.unmount()
+    const isMissing = /a disk is not mounted/
+    assert.match(String((await f.addAndCheck(beforeRestart!, { folder: disk.path })).problem), isMissing)
+    await f.restartAgent(config)
+    const folder = join(disk.path, 'films')
+    assert.match(String((await f.addAndCheck(afterRestart!, { folder })).problem), isMissing)
+    await assert.rejects(f.move(moved!, folder), isMissing)
+    assert.deepEqual(fs.readdirSync(disk.path), [])
+    disk.mount()
+    for (const torrent of [beforeRestart!, afterRestart!]) await f.waitForState(torrent, 'downloading')
+  },
+
+  async '`verify` makes the agent forget a disk that is gone for good'(t, mountDisk) {
+    const f = await Fixture.createWithoutAgent(t)
+    const disk = mountDisk(t)
+    const config = { shareDirs: [disk.path] }
+    await f.restartAgent(config)
+    disk.unmount()
+    const torrent = singleFileTorrent()
+    assert.equal((await f.addAndCheck(torrent, { folder: disk.path })).state, 'failed')
+    assert.equal((await f.runAndWaitForCheck('verify', torrent)).state, 'downloading')
+    await f.restartAgent(config)
+    assert.equal((await f.addAndCheck(twoFileTorrent(), { folder: disk.path })).state, 'downloading')
+  },
+
+  async 'small files continue when a full disk has space again'(t, mountDisk) {
+    const f = await Fixture.createWithoutAgent(t)
+    const disk = mountDisk(t)
+    await f.restartAgent({ shareDirs: [disk.path] })
+    const torrent = manyFilesTorrent(200)
+    await f.addAndCheck(torrent, { folder: disk.path })
+    await f.fetchFromSeeder(torrent, 3)
+    disk.fill()
+    await f.connectSeeder(torrent)
+    await f.waitForState(torrent, isDiskFull)
+    disk.free()
+    await f.assertComplete(torrent)
+    f.assertExactFiles(fileContentsByPath(torrent), disk.path)
+    assert.equal((await f.removeWithData(torrent))?.deleted, 200)
+  },
+
+  async 'an unfinished download is deleted from a full disk that also has the state'(t, mountDisk) {
+    const f = await Fixture.createWithoutAgent(t)
+    const disk = mountDisk(t)
+    await f.restartAgent({ dataDir: join(disk.path, 'data'), shareDirs: [disk.path] })
+    const torrent = testTorrent('large', randomBytes(24 << 20), '', 1 << 20)
+    await f.addAndCheck(torrent, { folder: disk.path })
+    await f.connectSeeder(torrent)
+    await f.waitForState(torrent, isDiskFull)
+    disk.fill()
+    assert.equal((await f.removeWithData(torrent))?.deleted, 1)
+    await f.addAndDownload(singleFileTorrent(), { folder: disk.path })
+  },
+}
+
+for (const [name, mountDisk, options] of [
+  ['ext4', mountExt4, NEEDS_ROOT],
+  ['mergerfs', mountMergerfs, NEEDS_MERGERFS],
+] as const)
+  describe(`on ${name}`, { ...options, concurrency: 4 }, () => {
+    for (const [title, run] of Object.entries(CASES)) test(title, (t) => run(t, mountDisk))
+  })
+
+test('small files continue when a disk has free inodes again', NEEDS_ROOT, async (t) => {
   const f = await Fixture.createWithoutAgent(t)
-  const disk = mountDisk(t)
+  const disk = mountExt4(t, 16, 256)
   await f.restartAgent({ shareDirs: [disk.path] })
-  const queue = { maxDownloads: 1, maxSeeds: null, stalledAfterSeconds: 1 }
-  await f.client.request({ command: 'settings', queue: { ...queue, stalledAfterSeconds: 600 } })
-  const [first, second, elsewhere] = [singleFileTorrent('a'), singleFileTorrent('b'), singleFileTorrent('c')]
-  for (const torrent of [first, second]) await f.addAndCheck(torrent, { folder: disk.path })
-  await f.addAndCheck(elsewhere)
-  disk.fill()
-  await connectSeeder(f, first)
-  await f.waitForState(first, isDiskFull)
-  await f.client.request({ command: 'settings', queue })
-  await f.waitForState(elsewhere, ({ state }) => state !== 'queued')
-  await f.fetchFromSeeder(elsewhere)
-  await sleep(2000)
-  assert.equal((await f.waitUntilChecked(second)).state, 'queued')
-  disk.free()
-  await f.assertComplete(first)
-  await f.waitForState(second, ({ state }) => state !== 'queued')
-})
-
-test('a download that cannot create its directory starts when there is space', NEEDS_ROOT, async (t) => {
-  const f = await Fixture.createWithoutAgent(t)
-  const disk = mountDisk(t)
-  await f.restartAgent({ shareDirs: [disk.path] })
-  disk.fill()
-  const torrent = twoFileTorrent()
-  assert.ok(isDiskFull(await f.addAndCheck(torrent, { folder: join(disk.path, 'new') })))
-  disk.free()
-  await f.waitForState(torrent, 'downloading')
-})
-
-test('nothing is downloaded or moved below the mount point of a missing disk', NEEDS_ROOT, async (t) => {
-  const f = await Fixture.createWithoutAgent(t)
-  const disk = mountDisk(t)
-  const config = { shareDirs: [disk.path] }
-  await f.restartAgent(config)
-  const [beforeRestart, afterRestart, moved] = ['a', 'b', 'c'].map((name) => singleFileTorrent(name))
-  await f.addAndDownload(moved!)
-  disk.unmount()
-  const isMissing = /a disk is not mounted/
-  assert.match(String((await f.addAndCheck(beforeRestart!, { folder: disk.path })).problem), isMissing)
-  await f.restartAgent(config)
-  const folder = join(disk.path, 'films')
-  assert.match(String((await f.addAndCheck(afterRestart!, { folder })).problem), isMissing)
-  await assert.rejects(f.move(moved!, folder), isMissing)
-  assert.deepEqual(fs.readdirSync(disk.path), [])
-  disk.mount()
-  for (const torrent of [beforeRestart!, afterRestart!]) await f.waitForState(torrent, 'downloading')
-})
-
-test('`verify` makes the agent forget a disk that is gone for good', NEEDS_ROOT, async (t) => {
-  const f = await Fixture.createWithoutAgent(t)
-  const disk = mountDisk(t)
-  const config = { shareDirs: [disk.path] }
-  await f.restartAgent(config)
-  disk.unmount()
-  const torrent = singleFileTorrent()
-  assert.equal((await f.addAndCheck(torrent, { folder: disk.path })).state, 'failed')
-  assert.equal((await f.runAndWaitForCheck('verify', torrent)).state, 'downloading')
-  await f.restartAgent(config)
-  assert.equal((await f.addAndCheck(twoFileTorrent(), { folder: disk.path })).state, 'downloading')
+  const others = Array.from({ length: 150 }, (_, i) => join(disk.path, `${i}`))
+  for (const path of others) fs.writeFileSync(path, '')
+  const torrent = manyFilesTorrent(200)
+  await f.addAndCheck(torrent, { folder: disk.path })
+  await f.connectSeeder(torrent)
+  await f.waitForState(torrent, isDiskFull)
+  for (const path of others) fs.rmSync(path)
+  await f.assertComplete(torrent)
+  f.assertExactFiles(fileContentsByPath(torrent), disk.path)
 })
 
 test('unresponsive shared directories do not block the other directories', NEEDS_MERGERFS, async (t) => {

@@ -5,6 +5,7 @@ import { createHook } from 'node:async_hooks'
 import * as fs from 'node:fs'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
+import { mountExt4, NEEDS_ROOT } from './disks.case.ts'
 import {
   assertReportedKeptFiles,
   copyWithUserEdit,
@@ -97,4 +98,17 @@ test('removes the suffix of imported files with a constant number of calls per f
   })
   f.assertExactFiles(fileContentsByPath(torrent))
   assert.ok(calls < 60 * 800, `${calls} calls`)
+})
+
+test('small files that the agent reports as complete survive a power failure', NEEDS_ROOT, async (t) => {
+  const f = await Fixture.createWithoutAgent(t)
+  const disk = mountExt4(t, 32)
+  await f.restartAgent({ shareDirs: [disk.path] })
+  const torrent = manyFilesTorrent(1000, 256 << 10)
+  await f.addAndDownload(torrent, { folder: disk.path })
+  disk.cutPower()
+  await f.stopAgent()
+  disk.unmount()
+  disk.mount()
+  f.assertExactFiles(fileContentsByPath(torrent), disk.path)
 })

@@ -1,7 +1,16 @@
 // Blocking file operations that a worker thread runs in batches (io/hashing/pool.ts). For a small file, one
 // asynchronous call per system call would cost more CPU time than the system calls themselves.
 
-import { closeSync, constants, fstatSync, openSync, statSync, unlinkSync, writeSync } from 'node:fs'
+import {
+  closeSync,
+  constants,
+  fstatSync,
+  lstatSync,
+  openSync,
+  statSync,
+  unlinkSync,
+  writeSync,
+} from 'node:fs'
 import {
   type FileState,
   type FileStatSnapshot,
@@ -15,6 +24,17 @@ export const WRITE_FLAGS = constants.O_RDWR | NONBLOCK | (constants.O_NOFOLLOW ?
 export const CREATE_FLAGS = WRITE_FLAGS | constants.O_CREAT | constants.O_EXCL
 
 export const FILE_TASKS = {
+  /** Like `statRegularFile`. */
+  stat(path: string | null): FileState | null {
+    try {
+      const entry = path ? lstatSync(path, { bigint: true, throwIfNoEntry: false }) : null
+      const stats = entry?.isSymbolicLink() ? statSync(path!, { bigint: true }) : entry
+      return stats?.isFile() ? fileStateFromStats(stats, stats !== entry) : null
+    } catch {
+      return null
+    }
+  },
+
   /** Creates an empty file. Throws EEXIST if the path is taken. */
   create(path: string): FileState {
     using file = openFile(path, CREATE_FLAGS)
@@ -31,12 +51,23 @@ export const FILE_TASKS = {
 
   /** Deletes a file or link. Returns false, and keeps it, unless the file is still as in `before`. */
   delete(path: string, before: FileStatSnapshot): boolean {
-    const now = statSync(path, { bigint: true, throwIfNoEntry: false })
-    if (!now || !isFileStatUnchanged(before, fileStateFromStats(now))) return false
+    if (!isFileStatUnchanged(before, FILE_TASKS.stat(path))) return false
     unlinkSync(path)
     return true
   },
 }
+
+export type FileJob = { readonly task: keyof typeof FILE_TASKS; readonly calls: readonly unknown[][] }
+
+/** Returns the result or the error of each call. */
+export const runFileJob = ({ task, calls }: FileJob) =>
+  calls.map((args) => {
+    try {
+      return Reflect.apply(FILE_TASKS[task], null, args)
+    } catch (error) {
+      return error
+    }
+  })
 
 function openFile(path: string, flags: number) {
   const fd = openSync(path, flags)

@@ -16,7 +16,7 @@ const NAMES_INVALID_ON_WINDOWS = ['a:b', 'c?', 'd.']
 
 /**
  * Returns the file name rules of the file system that holds `root`. It probes the file system only if
- * stricter rules would change one of `paths`, which are lists of components.
+ * strict rules would change one of `paths`, which are lists of components.
  */
 export async function detectFileNameRules(
   root: string,
@@ -30,8 +30,7 @@ export async function detectFileNameRules(
   }
   const strict = { ...lenient, hasWindowsRestrictions: true, toComparisonKey: foldCase }
   if (process.platform === 'win32') return { ...strict, isShortEnough: (name) => name.length <= 255 }
-  const strictPaths = adaptPathsToRules(paths, strict)
-  if (adaptPathsToRules(paths, lenient).every((path, i) => path.join('/') === strictPaths[i]!.join('/')))
+  if (adaptPathsToRules(paths, strict).every((path, i) => path.join('/') === paths[i]!.join('/')))
     return lenient
   // Probe the file system's naming rules with test entries. If that fails, as in a read-only directory, use
   // the POSIX rules, so that existing files are still found.

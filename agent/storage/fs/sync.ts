@@ -1,4 +1,5 @@
-// Syncs a whole file system with syncfs(2), which replaces one disk flush per file with a single one.
+// Syncs a whole file system with syncfs(2), which replaces one disk flush per file with a single one. It
+// reports write errors since Linux 5.8.
 
 import { type FileHandle, statfs } from 'node:fs/promises'
 import { loadFfiLibrary } from './native.ts'

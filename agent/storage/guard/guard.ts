@@ -177,12 +177,9 @@ export class FileGuard {
   }
 
   /** Waits for the queued writes of the given files, then records their new size and timestamps. */
-  async waitForWrites(
-    files: Iterable<number> = [...this.operationQueues.pending.keys(), ...this.burstTimers.keys()],
-  ): Promise<void> {
-    await Promise.all(
-      Array.from(files, (file) => this.operationQueues.run(file, () => this.endWriteBurst(file))),
-    )
+  async waitForWrites(isWanted: (file: number) => boolean = () => true): Promise<void> {
+    const files = [...this.operationQueues.pending.keys(), ...this.burstTimers.keys()].filter(isWanted)
+    await Promise.all(files.map((file) => this.operationQueues.run(file, () => this.endWriteBurst(file))))
   }
 
   /** True if another program has changed or removed the file. A file that is being written is not checked. */
@@ -224,7 +221,7 @@ export class FileGuard {
   async deletePartsFile(): Promise<void> {
     const { partsFileIndex } = this.ledger
     if (this.knownStats[partsFileIndex] === null) return
-    await this.waitForWrites([partsFileIndex])
+    await this.waitForWrites()
     this.knownStats[partsFileIndex] = null
     await this.closeFileHandle(partsFileIndex)
     await deletePartsFile(this.ledger)

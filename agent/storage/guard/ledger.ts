@@ -201,7 +201,7 @@ export class OwnershipLedger {
   /** Updates a file's record in memory, and queues the change for the next write of the ledger file. */
   updateFileRecord(file: number, change: Partial<FileRecord>): void {
     const before = this.files[file]!
-    if (Object.entries(change).every(([key, value]) => before[key as keyof FileRecord] === value)) return
+    if ((Object.keys(change) as (keyof FileRecord)[]).every((key) => before[key] === change[key])) return
     const record = { ...before, ...change }
     this.files[file] = record
     this.unwrittenChanges.push({ file, record })

@@ -103,8 +103,14 @@ export class TorrentPathManager {
     const { root, path } = location
     for (const parent of ['', ...parentDirectoriesOf(path)]) {
       const directory = join(root, parent)
-      if (parent !== '' && (await createDirectoryIfAbsent(directory)))
+      if (parent !== '' && !(await exists(directory))) {
+        // Record the directory first, so that it is still removed with the torrent after a crash.
         this.ledger.recordCreatedDirectory(directory)
+        await this.ledger.writePendingChanges()
+        await mkdir(directory).catch((error) => {
+          if (error.code !== 'EEXIST') throw error
+        })
+      }
       if (!(await this.isDirectoryAllowed(directory, root)))
         throw errnoError('EACCES', `cannot write to ${directory}: it is missing or not an allowed directory`)
     }
@@ -176,14 +182,4 @@ export const isWritablePath = (path: string): Promise<boolean> =>
   access(path, constants.W_OK).then(
     () => true,
     () => false,
-  )
-
-/** Creates a directory. Returns false if the name is already taken. */
-const createDirectoryIfAbsent = (path: string): Promise<boolean> =>
-  mkdir(path).then(
-    () => true,
-    (error: NodeJS.ErrnoException) => {
-      if (error.code !== 'EEXIST') throw error
-      return false
-    },
   )

@@ -4,7 +4,8 @@
 
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'
-import { mapConcurrently, sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
+import { hasSameSizeAndMtime } from '../fs/file-state.ts'
 import { type HashPiecesOptions, hashPieces } from './check.ts'
 import type { PieceVerifier } from './digest.ts'
 
@@ -147,13 +148,13 @@ export class CompletedFileCheck {
   /** Returns the first file that has the wrong length or has changed, or null. */
   private async firstChangedFile(files: readonly number[]): Promise<number | null> {
     const { fileGuard, layout } = this.options.fileSet
-    const hasChanged = await mapConcurrently(
-      files,
-      (file) =>
-        Number(fileGuard.knownStats[file]?.sizeBytes) !== layout.contents.files[file]!.lengthBytes ||
-        fileGuard.wasChangedExternally(file),
-    )
-    return files[hasChanged.indexOf(true)] ?? null
+    const stats = await this.options.hashPool.statFiles(files.map((file) => fileGuard.ledger.pathOf(file)))
+    for (const [i, file] of files.entries()) {
+      const known = fileGuard.knownStats[file]!
+      if (Number(known?.sizeBytes) !== layout.contents.files[file]!.lengthBytes) return file
+      if (!hasSameSizeAndMtime(known, stats[i]!) && (await fileGuard.wasChangedExternally(file))) return file
+    }
+    return null
   }
 
   /** Applies the executable flags (BEP 47) of complete files, and syncs them. */
@@ -163,7 +164,7 @@ export class CompletedFileCheck {
     for (const file of files)
       if (fileSet.layout.contents.files[file]!.executable && fileGuard.ledger.files[file]!.role === 'created')
         await fileGuard.write(file, { fileAlreadyHasBytes: async () => true, writeToFile: makeExecutable })
-    await fileGuard.waitForWrites(files)
+    await fileGuard.waitForWrites((file) => this.unverifiedFiles.has(file))
     await fileSet.syncFiles(files)
   }
 }

@@ -126,22 +126,23 @@ const isIndexBelow = (value: Bencode, below: number): value is number =>
   typeof value === 'number' && value >= 0 && value < below
 
 function encodeFileStats(stats: readonly (FileStatSnapshot | null)[]): Uint8Array {
-  const bytes = Buffer.alloc(stats.length * STORED_FILE_STAT_BYTES)
-  for (const [i, stat] of stats.entries())
-    if (stat !== null)
-      [stat.sizeBytes, stat.mtimeNs, stat.ctimeNs, stat.inode].forEach((word, j) => {
-        bytes.writeBigUInt64BE(BigInt.asUintN(64, word), i * STORED_FILE_STAT_BYTES + j * 8)
-      })
-  return bytes
+  const view = new DataView(new ArrayBuffer(stats.length * STORED_FILE_STAT_BYTES))
+  for (const [i, stat] of stats.entries()) {
+    let at = i * STORED_FILE_STAT_BYTES
+    for (const word of stat ? [stat.sizeBytes, stat.mtimeNs, stat.ctimeNs, stat.inode] : []) {
+      view.setBigInt64(at, word)
+      at += 8
+    }
+  }
+  return new Uint8Array(view.buffer)
 }
 
 function decodeFileStats(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStatSnapshot | null)[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   return Array.from({ length: bytes.length / STORED_FILE_STAT_BYTES }, (_, i) => {
-    const [sizeBytes, mtimeNs, ctimeNs, inode] = [0, 8, 16, 24].map((at) =>
-      view.getBigInt64(i * STORED_FILE_STAT_BYTES + at),
-    ) as [bigint, bigint, bigint, bigint]
+    const word = (at: number): bigint => view.getBigInt64(i * STORED_FILE_STAT_BYTES + at)
     const hardLinkCount = BigInt((linkCounts instanceof Uint8Array && linkCounts[i]) || 1)
-    return (ctimeNs | inode) === 0n ? null : { sizeBytes, mtimeNs, ctimeNs, inode, hardLinkCount }
+    const stat = { sizeBytes: word(0), mtimeNs: word(8), ctimeNs: word(16), inode: word(24), hardLinkCount }
+    return stat.ctimeNs || stat.inode ? stat : null
   })
 }

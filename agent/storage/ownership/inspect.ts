@@ -10,7 +10,6 @@ import {
   hasSameSizeAndMtime,
   isFileStatUnchanged,
   matchesStoredFileId,
-  statRegularFiles,
 } from '../fs/file-state.ts'
 import type { FileLayout } from '../fs/layout.ts'
 import { FileGuard } from '../guard/guard.ts'
@@ -101,7 +100,7 @@ export async function inspectTorrentFiles(
   options: InspectOptions = {},
 ): Promise<FileInspectionResult> {
   const { layout, ledger, resumeData } = data
-  const fileStats = await statRegularFiles(
+  const fileStats = await data.disk.hashPool.statFiles(
     ledger.files.map((_, file) => (isNotStored(data, file) ? null : ledger.pathOf(file))),
   )
   const parts = fileStats.at(-1)

@@ -7,7 +7,8 @@ import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
-import type { FILE_TASKS } from '../../fs/file-tasks.ts'
+import { type FileState, statRegularFiles } from '../../fs/file-state.ts'
+import { type FILE_TASKS, type FileJob, runFileJob } from '../../fs/file-tasks.ts'
 import type { ConcatenatedPieceHashes, HashJob } from './job.ts'
 
 const MAX_THREADS = 16
@@ -16,9 +17,10 @@ const THREAD_IDLE_TIMEOUT_MS = 3000
 
 /** Limits how long a batch of file operations delays other jobs. */
 const MAX_CALLS_PER_JOB = 1000
+const MIN_STATS_FOR_THREAD = 250
 
 type FileTasks = typeof FILE_TASKS
-export type Job = HashJob | { readonly task: keyof FileTasks; readonly calls: readonly unknown[][] }
+export type Job = HashJob | FileJob
 
 export class HashPool {
   /** Maximum number of concurrent jobs. */
@@ -37,9 +39,21 @@ export class HashPool {
   /** Runs a file operation once for each list of arguments, and returns its results or errors. */
   async runFileTask<K extends keyof FileTasks>(task: K, all: readonly Parameters<FileTasks[K]>[]) {
     const results: (ReturnType<FileTasks[K]> | Error)[] = []
-    for (let at = 0; at < all.length; at += MAX_CALLS_PER_JOB)
-      results.push(...(await this.run<[]>({ task, calls: all.slice(at, at + MAX_CALLS_PER_JOB) })))
+    for (let at = 0; at < all.length; at += MAX_CALLS_PER_JOB) {
+      const job = { task, calls: all.slice(at, at + MAX_CALLS_PER_JOB) }
+      // If no thread can start, files must still be written and deleted.
+      results.push(...(await this.run<[]>(job).catch(() => runFileJob(job))))
+    }
     return results
+  }
+
+  /** Like `statRegularFiles`, and cheaper for many files. */
+  statFiles(paths: readonly (string | null)[]): Promise<(FileState | null)[]> {
+    if (paths.length < MIN_STATS_FOR_THREAD) return statRegularFiles(paths)
+    return this.runFileTask(
+      'stat',
+      paths.map((path) => [path]),
+    ) as Promise<(FileState | null)[]>
   }
 
   /** Lets running jobs finish and rejects the queued ones. */
