@@ -1,8 +1,8 @@
 // The files that one web seed fails to deliver, and the pieces that it is therefore not asked for. A failed
 // request is retried with backoff. A piece that failed the hash check is not requested again.
 
-import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
-import { fileRangesOf } from './ranges.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { FileLayout } from '../../storage/fs/layout.ts'
 
 /** After this many corrupt pieces inside one file, the rest of the file is not requested either. */
 const MAX_CORRUPT_PIECES_PER_FILE = 4
@@ -95,20 +95,17 @@ export class WebSeedFileFailures {
   }
 
   recordCorruptPiece(piece: number): void {
-    const { contents } = this
-    const fileRanges = [
-      ...fileRangesOf(contents, piece * contents.pieceLengthBytes, pieceBytes(contents, piece)),
-    ]
-    const spansFiles = fileRanges.length > 1
+    const files = new FileLayout(this.contents).filesOverlappingPiece(piece)
+    const spansFiles = files.length > 1
     this.adjustFailureCounts({ firstPiece: piece, lastPiece: piece }, 1)
-    for (const { fileIndex } of fileRanges) {
+    for (const fileIndex of files) {
       const before = this.corruptionByFile.get(fileIndex)
       if (spansFiles && before !== undefined) continue
       const corruptPieceCount = (before?.corruptPieceCount ?? 0) + Number(!spansFiles)
       this.corruptionByFile.set(fileIndex, { piece, spansFiles, corruptPieceCount })
       if (corruptPieceCount !== MAX_CORRUPT_PIECES_PER_FILE) continue
       // Stop requesting the corrupt file, except its first and last pieces, which adjacent files may need.
-      const { offsetBytes, lengthBytes } = contents.files[fileIndex]!
+      const { offsetBytes, lengthBytes } = this.contents.files[fileIndex]!
       this.adjustFailureCounts(
         {
           firstPiece: this.pieceIndexAt(offsetBytes) + 1,

@@ -7,7 +7,8 @@ import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import type { AddressPolicy } from '../../network/address-policy.ts'
 import { describeFetchError, openFollowingRedirects, parseRetryAfterSeconds } from '../../network/fetch.ts'
 import type { RateLimiter } from '../../peer/rate-limit.ts'
-import { type FileRange, webSeedFileUrl } from './ranges.ts'
+import type { FileRange } from '../../storage/fs/layout.ts'
+import { webSeedFileUrl } from './urls.ts'
 
 const MIB = 1024 * 1024
 /**

@@ -14,9 +14,9 @@ import {
   type PeerMessages,
 } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { PeerTransport, TransportListener } from '../../network/transport/transport.ts'
+import { FileLayout } from '../../storage/fs/layout.ts'
 import { BLOCK_BYTES } from '../../torrent/state/partial-piece.ts'
 import type { WebSeedFileFailures } from './failures.ts'
-import { fileRangesOf } from './ranges.ts'
 import {
   FileUnavailableError,
   WebSeedReader,
@@ -179,7 +179,10 @@ export class WebSeed implements PeerTransport {
     const { contents } = this.options
     encodeBlockHead(this.pieceMessageBuffer, 0, piece, begin, length)
     const block = this.pieceMessageBuffer.subarray(BLOCK_HEAD_BYTES).fill(0)
-    for (const range of fileRangesOf(contents, piece * contents.pieceLengthBytes + begin, length))
+    for (const range of new FileLayout(contents).splitRangeByFile(
+      piece * contents.pieceLengthBytes + begin,
+      length,
+    ))
       try {
         await this.reader.read(range, block)
         this.fileFailures.recordDeliveredBytes(range.fileIndex, range.offsetInFile + range.lengthBytes)

@@ -2,11 +2,12 @@
 // to NAME.added, so that the next start does not add it again. A file that fails is retried when it changes.
 
 import type { Stats } from 'node:fs'
-import { readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { makeFolder } from '../../storage/fs/state-files.ts'
+import { renameWithoutOverwriting } from '../../storage/guard/transfer.ts'
 import type { Session } from '../session.ts'
 import { parseMagnetLink, readTorrent, type TorrentSource } from '../sources.ts'
 
@@ -113,15 +114,10 @@ async function renameWithAddedSuffix(path: string): Promise<void> {
   for (let number = 1; ; number++) {
     const target = number === 1 ? `${path}.added` : `${path}.${number}.added`
     try {
-      // `rename` replaces its target, so the name is first reserved with an empty file.
-      await writeFile(target, '', { flag: 'wx' })
+      return await renameWithoutOverwriting(path, target)
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'EEXIST' && number < MAX_ADDED_SUFFIX_NUMBER) continue
-      throw error
+      if ((error as NodeJS.ErrnoException).code !== 'EEXIST' || number === MAX_ADDED_SUFFIX_NUMBER)
+        throw error
     }
-    return await rename(path, target).catch(async (error: Error) => {
-      await rm(target)
-      throw error
-    })
   }
 }

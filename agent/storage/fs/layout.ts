@@ -1,6 +1,6 @@
 // Maps ranges of a torrent's byte stream to ranges within its files. It does no I/O.
 
-import { type Contents, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
+import { type Contents, fileAt, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 
 /** The part of a requested range that lies within one file. */
@@ -14,37 +14,32 @@ export type FileRange = {
   readonly offsetInRequestedRange: number
 }
 
-/**
- * Index of the files that occupy disk space, in torrent order. Pad files and gaps between files read as
- * zeros.
- */
+/** The positions of a torrent's files in its pieces. Pad files and gaps between files read as zeros. */
 export class FileLayout {
   readonly contents: Contents
-  private readonly dataFileIndexes: Int32Array
-  private readonly dataFileStartOffsets: Float64Array
 
   constructor(contents: Contents) {
     this.contents = contents
-    const dataFiles = contents.files.flatMap((f, i) => (f.padding || f.lengthBytes === 0 ? [] : [i]))
-    this.dataFileIndexes = Int32Array.from(dataFiles)
-    this.dataFileStartOffsets = Float64Array.from(dataFiles, (i) => contents.files[i]!.offsetBytes)
   }
 
   /** Splits a range by file, in order. Bytes that no result covers are zeros. */
   splitRangeByFile(offsetBytes: number, lengthBytes: number): FileRange[] {
+    const { files } = this.contents
     const end = offsetBytes + lengthBytes
     const found: FileRange[] = []
-    for (let i = Math.max(0, this.dataFileIndexAtOffset(offsetBytes)); i < this.dataFileIndexes.length; i++) {
-      const begin = this.dataFileStartOffsets[i]!
-      if (begin >= end) break
-      const fileIndex = this.dataFileIndexes[i]!
-      const from = Math.max(begin, offsetBytes)
-      const to = Math.min(begin + this.contents.files[fileIndex]!.lengthBytes, end)
-      if (from < to)
+    for (
+      let fileIndex = fileAt(this.contents, offsetBytes);
+      fileIndex < files.length && files[fileIndex]!.offsetBytes < end;
+      fileIndex++
+    ) {
+      const { offsetBytes: start, lengthBytes: size, padding } = files[fileIndex]!
+      const from = Math.max(offsetBytes, start)
+      const length = Math.min(end, start + size) - from
+      if (length > 0 && !padding)
         found.push({
           fileIndex,
-          offsetInFile: from - begin,
-          lengthBytes: to - from,
+          offsetInFile: from - start,
+          lengthBytes: length,
           offsetInRequestedRange: from - offsetBytes,
         })
     }
@@ -89,18 +84,5 @@ export class FileLayout {
     const hasData = new Uint8Array(piecesCount)
     for (const file of files.keys()) for (const piece of this.piecesOfFile(file)) hasData[piece] = 1
     return [...hasData.keys().filter((piece) => !hasData[piece])]
-  }
-
-  /**
-   * Returns the index, among the files with data, of the last one that starts at or before the offset, or -1.
-   */
-  private dataFileIndexAtOffset(offsetBytes: number): number {
-    let [low, high] = [0, this.dataFileStartOffsets.length]
-    while (low < high) {
-      const middle = (low + high) >>> 1
-      if (this.dataFileStartOffsets[middle]! <= offsetBytes) low = middle + 1
-      else high = middle
-    }
-    return low - 1
   }
 }

@@ -53,13 +53,11 @@ export class MemorySlab {
   /** Called when a chunk becomes available after an allocation has failed. */
   onMemoryAvailable: () => void = () => {}
 
-  /** If `shared` is set, the slab is a `SharedArrayBuffer` that other threads can hash. */
-  constructor(bytes: number, shared: boolean) {
+  constructor(bytes: number) {
     const count = Math.max(4, Math.floor(bytes / CHUNK_BYTES))
     this.chunksCount = count
     const totalBytes = FIRST_CHUNK_OFFSET_BYTES + count * CHUNK_BYTES
-    const memory = shared ? new SharedArrayBuffer(totalBytes) : new ArrayBuffer(totalBytes)
-    this.bytes = Buffer.from(memory, FIRST_CHUNK_OFFSET_BYTES)
+    this.bytes = Buffer.from(new ArrayBuffer(totalBytes), FIRST_CHUNK_OFFSET_BYTES)
     // The free list is a stack with the lowest chunks on top, so pages that are never needed stay untouched.
     this.freeChunkStack = Int32Array.from({ length: count }, (_, i) => count - 1 - i)
     this.freeChunkCount = count

@@ -169,7 +169,7 @@ const temporaryCopyPath = (ledger: OwnershipLedger, file: number, target: FileLo
 /**
  * Like `rename`, but throws EEXIST instead of replacing a file: it first takes the name with a placeholder.
  */
-async function renameWithoutOverwriting(from: string, to: string): Promise<void> {
+export async function renameWithoutOverwriting(from: string, to: string): Promise<void> {
   await (await open(to, 'wx')).close()
   try {
     await rename(from, to)

@@ -69,7 +69,7 @@ export class SharedDiskResources {
     this.registry = new LedgerRegistry(boundary)
     this.rehashCompletedFiles = rehashCompletedFiles ?? false
     this.preallocate = preallocate ?? null
-    this.slab = new MemorySlab(bufferMemoryBytes ?? DEFAULT_BUFFER_MEMORY_BYTES, false)
+    this.slab = new MemorySlab(bufferMemoryBytes ?? DEFAULT_BUFFER_MEMORY_BYTES)
     this.fileHandles = new FileHandleCache(maxOpenFiles ?? DEFAULT_MAX_OPEN_FILES)
     this.slab.onMemoryAvailable = () => {
       for (const consumer of this.memoryConsumers) consumer.onMemoryAvailable()
