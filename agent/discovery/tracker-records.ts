@@ -3,6 +3,7 @@
 
 import { Resolver } from 'node:dns/promises'
 import { isIP } from 'node:net'
+import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { readTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
 
 const CACHE_TTL_MS = 3_600_000
@@ -46,10 +47,7 @@ export class Bep34RecordCache {
     }
     if (entry.pendingLookup === null && performance.now() < entry.expiresAtMs) return entry.trackerPorts
     entry.pendingLookup ??= this.queryTxtRecordIntoEntry(host, entry)
-    const { promise: timeout, resolve } = Promise.withResolvers<void>()
-    const timer = setTimeout(resolve, MAX_LOOKUP_WAIT_MS)
-    await Promise.race([entry.pendingLookup, timeout])
-    clearTimeout(timer)
+    await awaitOrTimeOut(MAX_LOOKUP_WAIT_MS, entry.pendingLookup)
     return entry.trackerPorts
   }
 

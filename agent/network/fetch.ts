@@ -62,11 +62,13 @@ class FetchError extends Error {
  * caller.
  */
 export async function fetchWithLimits(url: string, limits: FetchLimits): Promise<FetchResult> {
-  // The timer of `AbortSignal.timeout` cannot be cleared and would wake the process long after the response.
-  const timeout = new AbortController()
-  const timer = setTimeout(() => timeout.abort(), limits.timeoutMs).unref()
-  const signal =
-    limits.signal === undefined ? timeout.signal : AbortSignal.any([timeout.signal, limits.signal])
+  // `AbortSignal.any` is slow, and the timer of `AbortSignal.timeout` cannot be cleared.
+  const aborter = new AbortController()
+  const { signal } = aborter
+  const abort = (): void => aborter.abort()
+  const timer = setTimeout(abort, limits.timeoutMs).unref()
+  if (limits.signal?.aborted) abort()
+  limits.signal?.addEventListener('abort', abort)
   try {
     const { response, serverAddress } = await openFollowingRedirects(url, { ...limits, signal })
     const { statusCode = 0, headers } = response
@@ -79,7 +81,7 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
       retryAfterSeconds: parseRetryAfterSeconds(response),
     }
   } catch (error) {
-    if (timeout.signal.aborted)
+    if (signal.aborted && !limits.signal?.aborted)
       return { ok: false, reason: `no response within ${limits.timeoutMs / 1000} s` }
     const magnetRedirect = error instanceof FetchError ? error.magnetRedirect : undefined
     return {
@@ -89,6 +91,7 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
     }
   } finally {
     clearTimeout(timer)
+    limits.signal?.removeEventListener('abort', abort)
   }
 }
 
@@ -159,6 +162,7 @@ function requestFirstRespondingAddress(
   signal: AbortSignal,
   sendRequest: (address: string, signal: AbortSignal) => Promise<OpenedResponse>,
 ): Promise<OpenedResponse> {
+  if (addresses.length === 1) return sendRequest(addresses[0]!, signal)
   return new Promise((resolve, reject) => {
     const attempts: AbortController[] = []
     let failed = 0

@@ -58,7 +58,7 @@ export async function importTorrent(
     await allowedPaths.boundary.createDownloadDir(root)
     // Resume data counts only together with a ledger and a record, which `add` saves next.
     await writeStateFile(
-      context.recordStore.resumeDataPath(infoHash),
+      context.recordStore.pathOf(infoHash, 'resume'),
       encodeResumeData(contents, imported.resumeData),
     )
   }

@@ -2,6 +2,7 @@
 // agent/torrent/state/private-sources.ts decides which sources are allowed. Stopping does not wait for the
 // `stopped` announces.
 
+import { crc32 } from 'node:zlib'
 import type { DhtRow } from '@skep/wire/agent/control.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
@@ -19,6 +20,8 @@ import { bytesLeftToAnnounce, transferTotalsOf } from './status.ts'
 /** Target number of connected peers. An announce requests as many peers as are missing to reach it. */
 const TARGET_PEER_COUNT = 50
 const MAX_DHT_NODES_FROM_TORRENT = 20
+/** In each period of this length, a peer from the DHT wakes a dormant torrent at most once. */
+const DHT_WAKE_PERIOD_MS = 6 * 3_600_000
 
 /**
  * The `left` value announced while the size is unknown. It is nonzero so that the agent does not count as a
@@ -103,6 +106,8 @@ export class ActiveDiscovery {
   private readonly dhtTorrents: readonly ScheduledTorrent[] = []
   /** Announce tiers of the clusters discovered on the local network. */
   private localTiers: readonly (readonly string[])[] = []
+  /** Checksums of the peers that the DHT has returned in this period, since the torrent is complete. */
+  private knownDhtPeers?: { readonly period: number; readonly keys: number[] }
   private readonly leaveClusters: (() => void) | undefined
   private readonly leaveLsd: (() => void) | undefined
 
@@ -123,7 +128,7 @@ export class ActiveDiscovery {
           trackersFail: this.announcer.needsOtherPeerSources(),
           needsPeers: () => !owner.wasLastDormant && needsPeers(owner.runningTorrent),
           isDormant: () => owner.wasLastDormant,
-          onPeers: (peers) => owner.addCandidatePeers('dht', peers),
+          onPeers: (peers) => this.onDhtPeers(peers),
         }),
       )
     if (isSourceAllowed('other-trackers', this.private) && owner.record.tiers.length === 0)
@@ -133,6 +138,20 @@ export class ActiveDiscovery {
       })
     if (isSourceAllowed('lsd', this.private))
       this.leaveLsd = lsd?.subscribe(infoHashes, (peers) => owner.addCandidatePeers('lsd', peers))
+  }
+
+  /** The DHT returns seeders and departed peers at each lookup, so only new peers wake a dormant torrent. */
+  private onDhtPeers(peers: readonly Candidate[]): void {
+    const { owner } = this
+    const period = Math.floor(this.context.now() / DHT_WAKE_PERIOD_MS)
+    if (this.knownDhtPeers?.period !== period) this.knownDhtPeers = { period, keys: [] }
+    const { keys } = this.knownDhtPeers
+    const knownCount = keys.length
+    for (const { address, port } of owner.record.completedAt === null ? [] : peers) {
+      const key = crc32(address, port)
+      if (keys.length < TARGET_PEER_COUNT && !keys.includes(key)) keys.push(key)
+    }
+    if (keys.length > knownCount || !owner.wasLastDormant) owner.addCandidatePeers('dht', peers)
   }
 
   /**
@@ -166,7 +185,7 @@ export class ActiveDiscovery {
 
   /** Announces to the trackers and the DHT. Returns false if the torrent uses neither. */
   announceNow(): boolean {
-    this.announcer.announceNow()
+    this.announcer.reannounce(true)
     const lookups = this.dhtTorrents.filter((torrent) => this.context.dht!.lookUpNow(torrent))
     return lookups.length + this.trackerStatuses().length > 0
   }

@@ -74,7 +74,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   return {
     ...sharing,
     infoHash,
-    torrent: context.recordStore.torrentFilePath(infoHash),
+    torrent: context.recordStore.pathOf(infoHash, 'torrent'),
     audience: audienceOf({ hosts, dht, lsd: context.lsd !== null && !contents.private, reachability }),
     dht,
     skipped: skipped.slice(0, MAX_LISTED_SKIPPED_PATHS),

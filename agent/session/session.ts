@@ -1,7 +1,7 @@
 // The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
@@ -44,6 +44,8 @@ const FILES_PER_SCAN = 100
 const MIN_FILES_PER_DORMANT_TORRENT = 10
 /** At startup, a torrent that must hash its files delays the next one by at most this time. */
 const MAX_START_WAIT_MS = 100
+/** Complete torrents start in batches of this size, because they rarely need more than a `stat`. */
+const SEEDS_PER_BATCH = 32
 const MAX_TORRENTS = 100_000
 
 /** The fields of a new torrent's record that differ from the defaults. `folder` is its destination. */
@@ -91,7 +93,7 @@ export class Session {
     this.activeRateLimits = activeLimitsAt(settingsStore.settings, new Date(context.now()))
   }
 
-  /** Loads all torrents, with `overrides` in each record. They then start one at a time in the background. */
+  /** Loads all torrents, with `overrides` in each record. They then start in the background. */
   async loadAndStartTorrents(overrides: Partial<TorrentRecord> = {}): Promise<void> {
     const { log, recordStore } = this.context
     this.tick()
@@ -131,8 +133,13 @@ export class Session {
   }
 
   private async startAllTorrents(): Promise<void> {
-    for (const entry of this.torrents.values())
-      await Promise.race([entry.startOrStopAsConfigured(), sleep(MAX_START_WAIT_MS)])
+    let batch: Promise<void>[] = []
+    for (const entry of this.torrents.values()) {
+      batch.push(entry.startOrStopAsConfigured())
+      if (entry.record.completedAt !== null && batch.length < SEEDS_PER_BATCH) continue
+      await awaitOrTimeOut(MAX_START_WAIT_MS * batch.length, Promise.all(batch))
+      batch = []
+    }
   }
 
   private async scanForChangedFiles(): Promise<void> {

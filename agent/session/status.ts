@@ -2,6 +2,7 @@
 // lib/wire/agent/control.ts.
 
 import { sep } from 'node:path'
+import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import type {
   FileRow,
   KeptFile,
@@ -243,9 +244,8 @@ function peerRow(
   record: TorrentRecord,
 ): PeerRow {
   const endpoint = connection?.transport ?? peer
-  const name = `${endpoint.address.includes(':') ? `[${endpoint.address}]` : endpoint.address}:${endpoint.port}`
   return {
-    peer: name,
+    peer: formatEndpoint({ host: endpoint.address, port: endpoint.port }),
     name: connection?.extendedHandshake?.name || null,
     client: connection?.extendedHandshake?.client || clientNameOf(peer.peerId),
     source: peer.isIncoming ? 'incoming' : 'dialled',

@@ -17,13 +17,12 @@ import {
 } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
-import { readFileIfExists } from '../storage/fs/state-files.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
 import { firstPathComponent } from '../storage/guard/registry.ts'
 import type { SharedDiskResources } from '../storage/io/disk.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
-import { decodeResumeData, encodeResumeData } from '../storage/io/resume.ts'
+import { encodeResumeData } from '../storage/io/resume.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
 import {
   moveFiles,
@@ -78,8 +77,8 @@ export class TorrentFiles {
     this.verifyLazily = verifiesLazily && datasetRole === null
     this.owner = owner
     this.disk = disk
-    this.resumeDataPath = recordStore.resumeDataPath(infoHash)
-    this.ledger = new OwnershipLedger(owner.contents!, recordStore.ownershipLedgerPath(infoHash))
+    this.resumeDataPath = recordStore.pathOf(infoHash, 'resume')
+    this.ledger = new OwnershipLedger(owner.contents!, recordStore.pathOf(infoHash, 'files'))
     disk.registry.ledgers.add(this.ledger)
   }
 
@@ -152,8 +151,7 @@ export class TorrentFiles {
     if (!hasFinalPaths || contents.files.length > MAX_FILES_OF_DORMANT_TORRENT) return null
     if (files.some(({ dirty, transfer, differs }) => transfer || differs || (dirty && isUncheckedSinceLoad)))
       return null
-    const bytes = await readFileIfExists(this.resumeDataPath).catch(() => null)
-    const saved = bytes && decodeResumeData(contents, bytes)
+    const saved = await loadResumeData(contents, this.resumeDataPath)
     if (saved === null || saved.unverifiedFiles.size > 0 || countSetBits(saved.have) < contents.piecesCount)
       return null
     const stats = await this.statFiles()

@@ -2,6 +2,7 @@
 // discovery. Private torrents are announced only to their own trackers (BEP 27). It has no timers; the
 // session drives periodic work.
 
+import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import type {
   Command,
   Details,
@@ -86,6 +87,8 @@ const DORMANT_AFTER_SECONDS = 30
 /** A torrent that could not start on a full disk tries again when this much is free. */
 const MIN_FREE_BYTES_TO_RETRY = 1024 * 1024
 
+const lifecycleQueues = new TaskQueues<TorrentHandle>()
+
 /** The session's indexes, which each torrent keeps up to date. */
 export type TorrentIndexes = {
   /** The torrents that need attention every second: all except dormant, paused and queued seeds. */
@@ -130,8 +133,6 @@ export class TorrentHandle {
   private pendingRecheck: { readonly onConflict?: ConflictChoice | undefined } | null
   /** True if the torrent must be reopened to check or move its files, whether it is running or paused. */
   private needsReopen: boolean
-  /** Tail of the queue that serializes lifecycle operations. */
-  private lastLifecycleTask: Promise<void> = Promise.resolve()
 
   constructor(
     record: TorrentRecord,
@@ -209,9 +210,7 @@ export class TorrentHandle {
 
   /** Runs `task` after all earlier lifecycle operations. */
   private enqueue<T>(task: () => Promise<T>): Promise<T> {
-    const done = this.lastLifecycleTask.then(task)
-    this.lastLifecycleTask = done.then(() => {}).catch(() => {})
-    return done
+    return lifecycleQueues.run(this, task)
   }
 
   private abortCheck(): void {
@@ -776,7 +775,7 @@ export class TorrentHandle {
         if (this.record.completedEvent === 'waiting')
           void this.updateRecordOrLogError({ completedEvent: 'due' })
       },
-      logEvent: this.eventLog.add,
+      logEvent: this.eventLog.add.bind(this.eventLog),
       onPieceLayers: (pieceLayers) => void this.onPieceLayers({ ...contents, pieceLayers }),
     }
   }
@@ -1000,7 +999,7 @@ export class TorrentHandle {
   /** Connects to peers that the user specified. Throws if the torrent is paused. */
   connectToPeers(peers: readonly Candidate[]): void {
     if (!this.shouldRun) throw notRunningError()
-    void this.lastLifecycleTask.then(() => this.addCandidatePeers('manual', peers))
+    void this.enqueue(async () => this.addCandidatePeers('manual', peers))
   }
 
   /**

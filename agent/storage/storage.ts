@@ -292,7 +292,7 @@ export class TorrentStore implements MemoryConsumer {
     const { ledger } = this.fileSet.fileGuard
     if (this.resumeWriter === null || this.fileSet.recentlyWrittenFiles.size > 0) return
     for (const file of ledger.files.keys()) ledger.updateFileRecord(file, { dirty: undefined })
-    ledger.writtenRegions.clear()
+    ledger.writes.writtenRegions.clear()
     await ledger.writeSnapshotIfChanged()
   }
 
@@ -405,7 +405,7 @@ export class TorrentStore implements MemoryConsumer {
     await fileGuard.waitForWrites()
     // If another torrent writes to the same files, it may have added pieces that this one lacks. Save inode 0
     // in that case, so that the next start hashes all files. The saved size and mtime still reveal an edit.
-    const mayLag = fileGuard.ledger.ledgersSharingFiles.size > 0 && this.missingPieceCount > 0
+    const mayLag = fileGuard.ledger.writes.ledgersSharingFiles.size > 0 && this.missingPieceCount > 0
     const fileStats = fileGuard.knownStats.map((stamp) =>
       mayLag && stamp !== null ? { ...stamp, inode: 0n } : stamp,
     )

@@ -1,14 +1,13 @@
 // Opens a torrent's storage: loads its resume data, locates and checks its files, and returns the
 // `TorrentStore`.
 
-import { mkdir, readFile } from 'node:fs/promises'
-import { dirname } from 'node:path'
 import type { Contents } from '../../lib/wire/bittorrent/contents.ts'
 import { bitfieldByteLength } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
 import { replaceFileAtomically } from './fs/atomic-write.ts'
 import { isFileStatUnchanged } from './fs/file-state.ts'
 import { FileLayout } from './fs/layout.ts'
+import { readFileIfExists } from './fs/state-files.ts'
 import { isWritableRole, OwnershipLedger } from './guard/ledger.ts'
 import { createPieceVerifier } from './io/digest.ts'
 import type { SharedDiskResources } from './io/disk.ts'
@@ -55,7 +54,7 @@ export const leftoverPathOf = (resumeDataPath: string): string => `${resumeDataP
 
 /** Returns the stored resume data, or null if it is missing or invalid. */
 export async function loadResumeData(contents: Contents, stateFile: string): Promise<ResumeData | null> {
-  const bytes = await readFile(stateFile).catch(() => null)
+  const bytes = await readFileIfExists(stateFile).catch(() => null)
   return bytes === null ? null : decodeResumeData(contents, bytes)
 }
 
@@ -78,7 +77,6 @@ export async function loadTorrentFilesContext(
     leftover: ledger.hasFinalPaths ? null : saved,
     async saveResumeData(state) {
       if (resumeDataPath === undefined) return
-      await mkdir(dirname(resumeDataPath), { recursive: true })
       await replaceFileAtomically(resumeDataPath, encodeResumeData(contents, state))
     },
     signal: options.signal ?? new AbortController().signal,
@@ -132,7 +130,7 @@ export async function openStore(
   )
   for (const [file, state] of fileStats.entries())
     if (state !== null && isWritableRole(ledger.files[file]!.role) && !doubtedFiles.has(file))
-      ledger.statAfterLastWriteByFile.set(file, state)
+      ledger.writes.statAfterLastWriteByFile.set(file, state)
   const files = await openFileSet(data, knownStats)
   if (options.onFileNameConflict) files.fileGuard.onFileNameConflict = options.onFileNameConflict
   try {

@@ -3,21 +3,28 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { connect } from 'node:net'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
+import { encodeHandshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import { NotificationDetector } from '../api/push/events.ts'
+import { UtpEndpoint } from '../network/transport/utp.ts'
 import { createTorrent } from '../session/create/create.ts'
 import type { Session } from '../session/session.ts'
 import { parseMagnetLink, readTorrent } from '../session/sources.ts'
 import { TorrentHandle } from '../session/torrent-handle.ts'
+import type { AgentConfig } from '../startup/options.ts'
 import { isSeeding, makeTempDir, startTestAgent, startTestSession } from './running-agent.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
 
 const TIMEOUT_MS = 20_000
 
 /** Returns a session that has gone straight to a dormant torrent after a restart. */
-async function startDormantSeed(t: TestContext, beforeRestart = async (_path: string) => {}) {
+async function startDormantSeed(
+  t: TestContext,
+  { beforeRestart = async (_path: string) => {}, config = {} as Partial<AgentConfig>, fields = {} } = {},
+) {
   const dir = await makeTempDir(t)
   const torrent = testTorrent('film', randomBytes(3 * PIECE_BYTES))
   const source = readTorrent(torrent.torrentFileBytes)
@@ -25,15 +32,37 @@ async function startDormantSeed(t: TestContext, beforeRestart = async (_path: st
   await mkdir(folder)
   await writeFile(join(folder, 'film'), torrent.data)
   const first = await startTestSession(dir)
-  await first.session.add(source, { folder })
+  await first.session.add(source, { folder, ...fields })
   await until('the torrent is dormant', TIMEOUT_MS, () => first.session.indexes.awake.size === 0)
   await first.stop()
   await beforeRestart(join(folder, 'film'))
-  const { session } = await startTestSession(dir)
+  const { session } = await startTestSession(dir, config)
   const handle = session.requireTorrent(torrent.infoHash)
   await until('the check ends', TIMEOUT_MS, () => handle.toStatusRow().state !== 'checking')
   return { session, handle, source, data: torrent.data, path: join(folder, 'film') }
 }
+
+/** Starts a download of the seed's torrent in another session. */
+async function startLeecher(t: TestContext, seed: Seed, config: Partial<AgentConfig> = {}, fields = {}) {
+  assert.equal(seed.session.indexes.awake.size, 0)
+  const dir = await makeTempDir(t)
+  const { session } = await startTestSession(dir, config)
+  const { infoHash } = await session.add(seed.source, { folder: join(dir, 'files'), ...fields })
+  const handle = session.requireTorrent(infoHash)
+  await handle.startOrStopAsConfigured()
+  const untilDownloaded = async (): Promise<void> => {
+    await until('the download ends', TIMEOUT_MS, () => handle.toStatusRow().state === 'seeding')
+    assert.deepEqual(await readFile(join(dir, 'files/film')), seed.data)
+  }
+  return { session, handle, untilDownloaded }
+}
+
+type Seed = Awaited<ReturnType<typeof startDormantSeed>>
+
+const endpointOf = ({ session }: { session: Session }) => ({
+  address: '127.0.0.1',
+  port: session.context.peerManager.listenPort,
+})
 
 for (const [name, encryption, seedDials] of [
   ['a handshake', 'allow', false],
@@ -42,17 +71,72 @@ for (const [name, encryption, seedDials] of [
 ] as const)
   test(`${name} wakes a dormant torrent`, async (t) => {
     const seed = await startDormantSeed(t)
-    assert.equal(seed.session.indexes.awake.size, 0)
-    const dir = await makeTempDir(t)
-    const { session } = await startTestSession(dir, { encryption })
-    const { infoHash } = await session.add(seed.source, { folder: join(dir, 'files') })
-    const leecher = session.requireTorrent(infoHash)
-    await leecher.startOrStopAsConfigured()
-    const [from, to] = seedDials ? [seed.handle, session] : [leecher, seed.session]
-    from.connectToPeers([{ address: '127.0.0.1', port: to.context.peerManager.listenPort }])
-    await until('the download ends', TIMEOUT_MS, () => leecher.toStatusRow().state === 'seeding')
-    assert.deepEqual(await readFile(join(dir, 'files/film')), seed.data)
+    const leecher = await startLeecher(t, seed, { encryption })
+    const [from, to] = seedDials ? [seed, leecher] : [leecher, seed]
+    from.handle.connectToPeers([endpointOf(to)])
+    await leecher.untilDownloaded()
   })
+
+test('a handshake over uTP wakes a dormant torrent', async (t) => {
+  const seed = await startDormantSeed(t)
+  const leecher = await startLeecher(t, seed)
+  // The seed still accepts uTP on its first port, but TCP only on another one.
+  const endpoint = endpointOf(seed)
+  await seed.session.context.peerManager.connectionManager.listen('127.0.0.1', 0)
+  const dial = t.mock.method(UtpEndpoint.prototype, 'dial')
+  leecher.handle.connectToPeers([endpoint])
+  await leecher.untilDownloaded()
+  assert.ok(dial.mock.calls.some((call) => call.arguments[1] === endpoint.port))
+})
+
+test('an announce on the local network wakes a dormant torrent', async (t) => {
+  const config = { lsd: true, listenHost: '0.0.0.0' }
+  await (await startLeecher(t, await startDormantSeed(t, { config }), config)).untilDownloaded()
+})
+
+test('a dormant version of a dataset responds in its secret swarm, and only to the cluster', async (t) => {
+  const controlTokenFile = join(await makeTempDir(t), 'token')
+  await writeFile(controlTokenFile, 'a'.repeat(32))
+  const [config, fields] = [{ controlTokenFile }, { datasetRole: 'version' }]
+  const seed = await startDormantSeed(t, { config, fields })
+  const leecher = await startLeecher(t, seed, config, fields)
+  const { address, port } = endpointOf(seed)
+  const stranger = connect(port, address).on('error', () => {})
+  const flags = { fast: true, extended: true, dht: false, v2: false }
+  stranger.write(encodeHandshake({ infoHash: seed.handle.infoHashes[0]!, peerId: randomBytes(20), ...flags }))
+  assert.deepEqual(await stranger.toArray(), [])
+  assert.equal(seed.session.indexes.awake.size, 0)
+  for (const { session } of [seed, leecher]) session.context.datasetAccess.setClusterPeers([address])
+  leecher.handle.connectToPeers([{ address, port }])
+  await leecher.untilDownloaded()
+})
+
+test('the DHT wakes a dormant torrent only for a peer that is new, and not the agent itself', async (t) => {
+  const config = { dht: 'on', dhtBootstrap: [] as string[] } as const
+  const { dht } = (await startTestSession(await makeTempDir(t), config)).session.context
+  config.dhtBootstrap.push(`127.0.0.1:${dht!.port}`)
+  const seed = await startDormantSeed(t, { config })
+  // Eight subnets must agree on the address, and loopback has only one.
+  seed.session.context.dht!.nodes[0]!.node.externalAddress = '127.0.0.1'
+  const wake = t.mock.method(seed.handle, 'wake', async () => null)
+  const lookUp = async (): Promise<void> => {
+    seed.handle.announceNow()
+    await until('the lookup ends', TIMEOUT_MS, () => seed.handle.details(['trackers']).dht?.state === 'idle')
+  }
+  await lookUp()
+  await lookUp()
+  assert.equal(wake.mock.callCount(), 0)
+  const leecher = await startLeecher(t, seed, config)
+  // The leecher must not be the one that dials.
+  t.mock.method(leecher.handle, 'addCandidatePeers', () => {})
+  await until('it is announced', TIMEOUT_MS, () => leecher.handle.details(['trackers']).dht?.state === 'idle')
+  for (let i = 0; i < 3; i++) await lookUp()
+  assert.equal(wake.mock.callCount(), 1)
+  wake.mock.restore()
+  t.mock.method(seed.session.context, 'now', () => Date.now() + 6 * 3_600_000)
+  await lookUp()
+  await leecher.untilDownloaded()
+})
 
 test('a stream wakes a dormant torrent', async (t) => {
   const { handle, data } = await startDormantSeed(t)
@@ -61,7 +145,7 @@ test('a stream wakes a dormant torrent', async (t) => {
 })
 
 test('a torrent whose file is missing at a restart does not become dormant', async (t) => {
-  const { handle } = await startDormantSeed(t, rm)
+  const { handle } = await startDormantSeed(t, { beforeRestart: rm })
   assert.equal(handle.toStatusRow().state, 'failed')
 })
 

@@ -1,6 +1,6 @@
 // Limits, orders and delays asynchronous tasks.
 
-import { setTimeout } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 
 /** Runs a task as soon as a slot is free, and returns its result. Waiting tasks start in order. */
 export type ConcurrencyLimit = <T>(task: () => Promise<T>) => Promise<T>
@@ -30,7 +30,7 @@ export async function mapConcurrently<T, R>(items: readonly T[], work: (item: T)
   const run = async (): Promise<void> => {
     for (const [i, item] of queue) results[i] = await work(item)
   }
-  await Promise.all(Array.from({ length: CONCURRENT_CALLS }, run))
+  await Promise.all(Array.from({ length: Math.min(items.length, CONCURRENT_CALLS) }, run))
   return results
 }
 
@@ -56,4 +56,11 @@ export class TaskQueues<K> {
  * alive.
  */
 export const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =>
-  setTimeout(ms, true, { signal, ref: false }).catch(() => false)
+  sleep(ms, true, { signal, ref: false }).catch(() => false)
+
+/** Resolves to the promise's value, or to undefined after `ms` milliseconds. */
+export function awaitOrTimeOut<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  const timeout = Promise.withResolvers<undefined>()
+  const timer = setTimeout(() => timeout.resolve(undefined), ms)
+  return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
+}

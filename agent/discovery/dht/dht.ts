@@ -204,7 +204,9 @@ export class Dht {
     const translatePort = (port: number, address: string) => this.options.network.announcedPort(port, address)
     const shouldContinue = () => this.lookupSchedule.shouldUseDhtFor(torrent)
     const onPeers = (found: Endpoint[]): void => {
-      if (shouldContinue()) torrent.onPeers(found)
+      const isOther = ({ address, port }: Endpoint): boolean =>
+        port !== translatePort(announcePort, address) || address !== this.nodeFor(address)?.externalAddress
+      if (shouldContinue()) torrent.onPeers(found.filter(isOther))
     }
     const searches = this.nodes.map(
       ({ node }) =>

@@ -125,6 +125,8 @@ export class DhtProtocolNode {
   private readonly announceTokens: AnnounceTokenIssuer
   private readonly rateLimiter: QueryRateLimiter
   private readonly pacer: QueryRateLimiter
+  /** The address that other nodes have agreed on, or null. */
+  externalAddress: string | null = null
   private readonly externalAddressVotes = new ExternalAddressVotes()
   private readonly pendingQueries = new Map<number, PendingQuery>()
   private readonly pendingPingsByHost = new Map<string, number>()
@@ -451,6 +453,7 @@ export class DhtProtocolNode {
    */
   private recordExternalAddress(address: string, from: Endpoint, now: number): void {
     const agreed = this.externalAddressVotes.voteAndGetMajority(address, subnetOf(from.address))
+    this.externalAddress = agreed ?? this.externalAddress
     if (agreed === null || isValidNodeId(agreed, this.id)) return
     const known = this.routingTable.closestGoodNodes(this.id, this.routingTable.nodeCount, now)
     this.routingTable = new RoutingTable(deriveBep42NodeId(agreed, this.options.randomBytes(NODE_ID_BYTES)))

@@ -8,8 +8,8 @@ export type StoppingAnnounceSession = {
   waitUntilSafeToAnnounce(url: string): Promise<unknown>
   /** Called when the torrent is started again while its `stopped` announces are still being sent. */
   onTorrentRestarted(): void
-  /** The tracker URLs that acknowledged the `completed` event. Late responses are still added to the set. */
-  readonly completedAckedUrls: Set<string>
+  /** The tracker URLs that acknowledged the `completed` event. Late responses are still added to it. */
+  readonly completedAckedUrls: string[]
 }
 
 /** The sessions that are sending `stopped`, by info-hash. */

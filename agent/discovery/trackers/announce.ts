@@ -4,6 +4,7 @@
 // Tracker and peer addresses are subject to the SSRF policy in address-policy.ts.
 
 import type { Agent } from 'node:http'
+import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { announceQuery, decodeAnnounceReply, REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
@@ -63,10 +64,10 @@ export type AnnounceParams = {
   readonly stats: AnnounceStats
   readonly numwant: number
   /**
-   * The `tracker id` values that this tracker returned, by infohash and address family. They are sent back in
-   * later announces.
+   * The `tracker id` values that trackers returned, by URL, infohash and address family. They are sent back
+   * in later announces.
    */
-  readonly trackerIds: Map<string, string>
+  readonly trackerIds: Record<string, string>
   readonly signal: AbortSignal
   /** `areSeeds` is true if the tracker's counts show that none of the peers is a leecher. */
   onPeers(peers: readonly Peer[], areSeeds?: boolean): void
@@ -150,7 +151,7 @@ async function announceToUrl(
     }),
   )
   for (const reply of replies) params.onRequestSent(reply)
-  return mergeReplies(replies)
+  return replies.length === 1 ? replies[0]! : mergeReplies(replies)
 }
 
 /** One request of an announce: one infohash over one address family. */
@@ -224,7 +225,7 @@ function announceUdp(
           seeders,
           leechers,
           returnedPeerCount,
-          trackerEndpoint: formatEndpoint(outcome.from),
+          trackerEndpoint: formatEndpoint({ host: outcome.from.address, port: outcome.from.port }),
         })
       }
     },
@@ -274,10 +275,10 @@ async function announceHttp(
   // A partial seed announces `event=paused` (BEP 21). UDP (BEP 15) has no such event.
   const event = params.event === '' && stats.isPartialSeed === true ? 'paused' : params.event
   const { infoHash, family } = target
-  const targetKey = `${Buffer.from(infoHash).toString('hex')} ${family}`
+  const targetKey = `${url} ${infoHash.toHex()} ${family}`
   const query = announceQuery({ ...stats, infoHash, peerId, port, event, numwant, key: context.announceKey })
   const [withoutFragment] = url.split('#') as [string]
-  const id = trackerIds.get(targetKey)
+  const id = trackerIds[targetKey]
   const announce = `${withoutFragment}${withoutFragment.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
   const fetched = await fetchWithLimits(params.signer?.signUrl(announce) ?? announce, {
     ...context,
@@ -288,12 +289,14 @@ async function announceHttp(
     headers: { 'user-agent': context.userAgent },
   })
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
-  const trackerEndpoint = formatEndpoint({ address: fetched.serverAddress, port: target.port })
+  const trackerEndpoint = formatEndpoint({ host: fetched.serverAddress, port: target.port })
   return interpretHttpResponse(fetched, {
     ...params,
     trackerEndpoint,
     isConfigured: context.addressPolicy.isAllowlisted(hostPortOf(url)!),
-    onTrackerId: (trackerId) => trackerIds.set(targetKey, trackerId),
+    onTrackerId: (trackerId) => {
+      trackerIds[targetKey] = trackerId
+    },
     resolvePeerHostNames: (peers) =>
       event === 'stopped'
         ? 0
@@ -310,9 +313,6 @@ type HttpReplyContext = Pick<AnnounceParams, 'event' | 'port' | 'onPeers'> & {
   /** Starts to resolve the peers that have a host name, and returns their number. */
   resolvePeerHostNames(peers: readonly Peer[]): number
 }
-
-const formatEndpoint = ({ address, port }: Peer): string =>
-  address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
 
 /** Interprets an HTTP tracker response, including failures and malformed bodies. */
 export function interpretHttpResponse(

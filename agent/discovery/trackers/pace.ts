@@ -75,10 +75,3 @@ export class AnnouncePacer {
     }
   }
 }
-
-/** Resolves to the promise's value, or to undefined after `ms` milliseconds. */
-export function awaitOrTimeOut<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
-  const timeout = Promise.withResolvers<undefined>()
-  const timer = setTimeout(() => timeout.resolve(undefined), ms)
-  return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
-}

@@ -3,6 +3,7 @@
 // when and where. WebTorrent trackers are not supported. Views and logs show only a tracker's origin, because
 // the rest of an announce URL may contain a passkey.
 
+import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { type AddressPolicy, hostPortOf } from '../../network/address-policy.ts'
 import type { NetworkChange } from '../../network/network.ts'
 import { createDnsCache } from '../../network/resolver.ts'
@@ -11,7 +12,7 @@ import { Bep34RecordCache } from '../tracker-records.ts'
 import { type AnnounceContext, type AnnounceParams, announce, isUdpUrl, trackerUrlError } from './announce.ts'
 import { type StoppingAnnounceSession, StoppingSessions } from './announce-order.ts'
 import { TrackerHosts } from './hosts.ts'
-import { AnnouncePacer, awaitOrTimeOut } from './pace.ts'
+import { AnnouncePacer } from './pace.ts'
 import { PeerHostNameResolver } from './peer-names.ts'
 import { PausedTorrentScraper } from './scrapes.ts'
 import type { TrackerRequestSigner } from './signer.ts'
@@ -78,8 +79,6 @@ export type TorrentAnnounceOptions = {
   readonly infoHashes: readonly Uint8Array[]
   /** The torrent's own tracker tiers (BEP 12). A tier is used only if the earlier ones fail. */
   readonly tiers?: TieredUrls
-  /** Additional tiers, announced to independently of the torrent's own. */
-  readonly extraTiers?: TieredUrls
   /** True for a private torrent (BEP 27), which uses one tracker at a time. */
   readonly private: boolean
   /** True if the download finished earlier, but no tracker has acknowledged the `completed` event yet. */
@@ -155,7 +154,8 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   const scrapes = new PausedTorrentScraper(context)
   const reannounceAll = (change?: NetworkChange): void => {
     if (change !== undefined) context.changeCounts[change]++
-    for (const torrent of torrents) torrent.reannounce(change)
+    // A new port is announced at once, because no peer can connect until then.
+    for (const torrent of torrents) torrent.reannounce(change === 'port')
   }
   const stopWatchers = [watchNetworkChanges(reannounceAll), network.onChange(reannounceAll)]
   return {
@@ -226,14 +226,13 @@ export class TorrentAnnouncer {
    */
   private phase: 'running' | 'leaving' | 'superseded' | 'aborted' = 'running'
   private stopPromise: Promise<void> | null = null
-  private readonly inFlightAnnounces = new Set<AnnounceExchange>()
+  // An empty `Map` or `Set` takes 184 bytes, and each torrent of a library has an announcer.
+  private inFlightAnnounces: readonly AnnounceExchange[] = []
   /** The latest announce to each tracker URL. */
-  private readonly latestAnnounceByUrl = new Map<
-    string,
-    Pick<AnnounceExchange, 'event' | 'reply'> & Pick<AnnounceParams, 'trackerIds'>
-  >()
+  private readonly latestAnnounceByUrl: Record<string, { event: AnnounceEvent; hasSucceeded: boolean }> = {}
+  private readonly trackerIds: AnnounceParams['trackerIds'] = {}
   /** The tracker URLs that acknowledged `completed`. */
-  private readonly completedAckedUrls: Set<string>
+  private readonly completedAckedUrls: string[]
 
   constructor(context: AnnouncerContext, options: TorrentAnnounceOptions) {
     this.context = context
@@ -242,11 +241,10 @@ export class TorrentAnnouncer {
     this.ownAndExtraTiers = [0, 1].map(() => new TrackerTiers(options.private, Math.random, context))
     const earlier = context.stoppingSessions.findByInfoHashes(options.infoHashes)
     for (const stoppingSession of earlier) stoppingSession.onTorrentRestarted()
-    // Share this set with the torrent's announcer from before the pause, whose `completed` may be in flight.
-    this.completedAckedUrls =
-      (options.completed ? earlier.at(-1)?.completedAckedUrls : undefined) ?? new Set()
+    // Share this list with the torrent's announcer from before the pause, whose `completed` may be in flight.
+    this.completedAckedUrls = (options.completed ? earlier.at(-1)?.completedAckedUrls : undefined) ?? []
     if (options.completed) for (const tiers of this.ownAndExtraTiers) tiers.markDownloadCompleted()
-    this.setTiers(options.tiers, options.extraTiers)
+    this.setTiers(options.tiers)
   }
 
   /** Reports that the download just finished. Do not call it if the files were already complete. */
@@ -255,18 +253,9 @@ export class TorrentAnnouncer {
     this.tick()
   }
 
-  /**
-   * Re-announces after a suspend or a network change. A new port is announced at once, because no peer can
-   * connect until then. Otherwise the announce waits until the trackers allow it.
-   */
-  reannounce(change?: NetworkChange): void {
-    for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now(), change === 'port')
-    this.tick()
-  }
-
-  /** Announces at once, even if the tracker's `min interval` has not passed. */
-  announceNow(): void {
-    for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now(), true)
+  /** Announces again, as soon as each tracker's `min interval` allows, or at once. */
+  reannounce(ignoresMinInterval: boolean): void {
+    for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now(), ignoresMinInterval)
     this.tick()
   }
 
@@ -292,7 +281,7 @@ export class TorrentAnnouncer {
       const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
       const contacted = tiers
         .stopAndListTrackersToNotify()
-        .filter(({ url }) => this.latestAnnounceByUrl.has(url))
+        .filter(({ url }) => url in this.latestAnnounceByUrl)
       return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, stats) }))
     })
     // If the torrent restarts, its announces to every tracker wait briefly for these `stopped` announces,
@@ -312,7 +301,7 @@ export class TorrentAnnouncer {
           trackerOrigin(other.url) === trackerOrigin(url)
         await Promise.all([grace, ...stops.filter(({ tracker }) => isSame(tracker)).map(({ done }) => done)])
         await Promise.all(
-          [...this.inFlightAnnounces].filter(isSame).map(({ allRequestsEnded }) => allRequestsEnded),
+          this.inFlightAnnounces.filter(isSame).map(({ allRequestsEnded }) => allRequestsEnded),
         )
       },
     }
@@ -320,7 +309,7 @@ export class TorrentAnnouncer {
     for (const exchange of this.inFlightAnnounces)
       if (!stops.some(({ tracker }) => tracker.url === exchange.url)) exchange.cancelRequests()
     await Promise.all(stops.map(({ done }) => done))
-    void Promise.all([...this.inFlightAnnounces].map(({ allRequestsEnded }) => allRequestsEnded))
+    void Promise.all(this.inFlightAnnounces.map(({ allRequestsEnded }) => allRequestsEnded))
       .then(remove)
       .then(() => this.context.torrents.delete(this))
   }
@@ -335,9 +324,9 @@ export class TorrentAnnouncer {
     stats: AnnounceStats,
   ): Promise<void> {
     const isSettled = await this.awaitInFlightAnnounces(url)
-    const { event, reply } = this.latestAnnounceByUrl.get(url)!
-    const isUnsent = needsCompletedEvent && event !== 'completed' && !this.completedAckedUrls.has(url)
-    if (isUnsent && isSettled && (await reply).kind === 'success' && this.phase !== 'aborted') {
+    const { event, hasSucceeded } = this.latestAnnounceByUrl[url]!
+    const isUnsent = needsCompletedEvent && event !== 'completed' && !this.completedAckedUrls.includes(url)
+    if (isUnsent && isSettled && hasSucceeded && this.phase !== 'aborted') {
       this.sendAnnounce(url, 'completed', stats)
       await this.awaitInFlightAnnounces(url)
     }
@@ -367,7 +356,7 @@ export class TorrentAnnouncer {
    */
   private async awaitInFlightAnnounces(url: string): Promise<boolean> {
     const pending = (): AnnounceExchange[] =>
-      [...this.inFlightAnnounces].filter((exchange) => exchange.url === url)
+      this.inFlightAnnounces.filter((exchange) => exchange.url === url)
     await Promise.all(
       pending().map(async ({ event, allRequestsEnded, cancelRequests }) => {
         if (!isUdpUrl(url)) await Promise.race([allRequestsEnded, this.context.exiting])
@@ -385,7 +374,7 @@ export class TorrentAnnouncer {
 
   /**
    * Replaces the trackers. Existing ones keep their schedule, except those listed in `reset` that have
-   * never succeeded.
+   * never succeeded. `extraTiers` are announced to independently of the torrent's own.
    */
   setTiers(tiers: TieredUrls = [], extraTiers: TieredUrls = [], reset: readonly string[] = []): void {
     const ownTrackers = new Set(tiers.flat())
@@ -444,7 +433,7 @@ export class TorrentAnnouncer {
     const nextMs = Math.min(...this.ownAndExtraTiers.map((tiers) => tiers.nextWakeupAtMs(nowMs, stats)))
     // Align idle checks to whole seconds, so that 1,000 torrents wake the process at most once per second.
     const idleCheckMs = (stats.left > 0 ? MAX_TICK_INTERVAL_MS : MAX_SEED_TICK_INTERVAL_MS) - (nowMs % 1000)
-    this.tickTimer = setTimeout(() => this.tick(), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
+    this.tickTimer = setTimeout(this.tick.bind(this), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
   }
 
   /** Resolves with true if the announce has succeeded. */
@@ -455,7 +444,7 @@ export class TorrentAnnouncer {
     for (const stoppingSession of this.context.stoppingSessions.findByInfoHashes(this.options.infoHashes))
       await stoppingSession.waitUntilSafeToAnnounce(url)
     if (this.phase !== 'running') return false
-    const isRepeat = announce.event === 'completed' && this.completedAckedUrls.has(url)
+    const isRepeat = announce.event === 'completed' && this.completedAckedUrls.includes(url)
     const event = !isRepeat ? announce.event : mayListThisPeer ? '' : 'started'
     const changesBefore = { ...this.context.changeCounts }
     const reply = await this.sendAnnounce(url, event, this.options.stats()).reply
@@ -473,9 +462,10 @@ export class TorrentAnnouncer {
   private sendAnnounce(url: string, event: AnnounceEvent, stats: AnnounceStats): AnnounceExchange {
     const { context, options } = this
     const { infoHashes, peerId } = options
-    const trackerIds = this.latestAnnounceByUrl.get(url)?.trackerIds ?? new Map()
+    const origin = trackerOrigin(url)
+    const latest = { event, hasSucceeded: false }
     const slowTimer = setTimeout(
-      () => context.trackerHosts.setUnresponsive(trackerOrigin(url), true),
+      () => context.trackerHosts.setUnresponsive(origin, true),
       UNRESPONSIVE_AFTER_MS,
     )
     const cancel = new AbortController()
@@ -488,7 +478,7 @@ export class TorrentAnnouncer {
       event,
       stats,
       signal: cancel.signal,
-      trackerIds,
+      trackerIds: this.trackerIds,
       private: options.private,
       numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, stats.peersWanted),
       onPeers: (...found) => this.phase === 'running' && options.onPeers(...found),
@@ -496,13 +486,14 @@ export class TorrentAnnouncer {
     })
     const allRequestsEnded = reply.then(async ({ kind }) => {
       clearTimeout(slowTimer)
-      if (!cancel.signal.aborted) context.trackerHosts.setUnresponsive(trackerOrigin(url), kind === 'silent')
-      if (event === 'completed' && kind === 'success') {
-        this.completedAckedUrls.add(url)
+      latest.hasSucceeded = kind === 'success'
+      if (!cancel.signal.aborted) context.trackerHosts.setUnresponsive(origin, kind === 'silent')
+      if (event === 'completed' && latest.hasSucceeded) {
+        this.completedAckedUrls.push(url)
         await options.onCompletedAcknowledged?.()
       }
       await Promise.all(requests)
-      this.inFlightAnnounces.delete(exchange)
+      this.inFlightAnnounces = this.inFlightAnnounces.filter((other) => other !== exchange)
     })
     const exchange: AnnounceExchange = {
       url,
@@ -511,8 +502,8 @@ export class TorrentAnnouncer {
       allRequestsEnded,
       cancelRequests: () => cancel.abort(),
     }
-    this.inFlightAnnounces.add(exchange)
-    this.latestAnnounceByUrl.set(url, { event, reply, trackerIds })
+    this.inFlightAnnounces = [...this.inFlightAnnounces, exchange]
+    this.latestAnnounceByUrl[url] = latest
     return exchange
   }
 }

@@ -1,7 +1,7 @@
 // Key derivation for Message Stream Encryption: a 768-bit Diffie-Hellman secret, hashed with the infohash,
 // which is never sent in the clear. Each connection uses a new private key.
 
-import { createDiffieHellman, createHash, type DiffieHellman, randomBytes } from 'node:crypto'
+import { createDiffieHellman, type DiffieHellman, hash, randomBytes } from 'node:crypto'
 import { Rc4 } from './rc4.ts'
 
 export const PUBLIC_KEY_BYTES = 96
@@ -41,11 +41,8 @@ export class KeyPair {
   }
 }
 
-export function sha1WithPrefix(label: string, ...more: readonly Uint8Array[]): Buffer {
-  const hash = createHash('sha1').update(label)
-  for (const bytes of more) hash.update(bytes)
-  return hash.digest()
-}
+export const sha1WithPrefix = (label: string, ...more: readonly Uint8Array[]): Buffer =>
+  hash('sha1', Buffer.concat([Buffer.from(label), ...more]), 'buffer')
 
 /** Returns HASH('req2', infohash), which identifies a torrent only to peers that know its infohash. */
 export const obfuscatedInfoHash = (infoHash: Uint8Array): Buffer => sha1WithPrefix('req2', infoHash)

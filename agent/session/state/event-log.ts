@@ -16,10 +16,10 @@ export class EventLog {
     this.now = now
   }
 
-  readonly add = (kind: LogRow['kind'], detail = ''): void => {
+  add(kind: LogRow['kind'], detail = ''): void {
     const last = this.entries.at(-1)
     if (last?.kind === kind && last.detail === detail) return
-    this.entries = [...this.entries.slice(1 - MAX_ENTRIES), { at: this.now(), kind, detail }]
+    this.entries = this.entries.slice(1 - MAX_ENTRIES).concat({ at: this.now(), kind, detail })
   }
 
   /** Logs each tracker whose status or error has changed, and removes that tracker's previous entry. */

@@ -240,18 +240,19 @@ export class TorrentRecordStore {
    */
   async loadAll(onError: (path: string, reason: string) => void): Promise<TorrentRecord[]> {
     await makePrivateFolder(this.folder)
-    const entries = await readdir(this.folder)
-    for (const path of entries
-      .filter((name) => name.endsWith('-leftover'))
-      .map((name) => join(this.folder, name)))
-      if ((await stat(path)).mtimeMs < Date.now() - LEFTOVER_MAX_AGE_MS)
-        await removeFile(path).catch(() => {})
-    const names = entries.filter((name) => STATE_FILE_NAME_PATTERN.test(name))
     const found: TorrentRecord[] = []
-    for (const name of names) {
+    const sharedValues = new Map<string, unknown>()
+    for (const name of await readdir(this.folder)) {
       const path = join(this.folder, name)
       try {
-        const record: TorrentRecord = { ...RECORD_DEFAULTS, ...parseRecord(readFileSync(path, 'utf8')) }
+        if (name.endsWith('-leftover') && (await stat(path)).mtimeMs < Date.now() - LEFTOVER_MAX_AGE_MS)
+          await removeFile(path)
+        if (!STATE_FILE_NAME_PATTERN.test(name)) continue
+        const record = { ...RECORD_DEFAULTS, ...parseRecord(readFileSync(path, 'utf8')) }
+        // Most lists are the same in many torrents, and one copy of each saves memory.
+        for (const key in record)
+          if (record[key] instanceof Object)
+            record[key] = sharedValues.getOrInsert(JSON.stringify(record[key]), record[key])
         if (`${record.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
         found.push(record)
       } catch (error) {
@@ -273,7 +274,7 @@ export class TorrentRecordStore {
       if (last === undefined) return
       // After an error the record stays unsaved, so that later calls retry the write instead of reporting
       // success.
-      await writeStateFile(join(this.folder, `${infoHash}.json`), JSON.stringify(last))
+      await writeStateFile(this.pathOf(infoHash, 'json'), JSON.stringify(last))
       if (this.unsavedRecords.get(infoHash) === last) this.unsavedRecords.delete(infoHash)
     })
   }
@@ -292,36 +293,26 @@ export class TorrentRecordStore {
 
   /** Saves a .torrent file. Rejects with an `impossible` error if the write fails. */
   saveTorrentFile(infoHash: string, bytes: Uint8Array): Promise<void> {
-    return writeStateFile(this.torrentFilePath(infoHash), bytes)
+    return writeStateFile(this.pathOf(infoHash, 'torrent'), bytes)
   }
 
   /** Returns the stored .torrent file, or null if the metadata is not known yet. */
   readTorrentFile(infoHash: string): Promise<Buffer | null> {
-    return readFileIfExists(this.torrentFilePath(infoHash))
+    return readFileIfExists(this.pathOf(infoHash, 'torrent'))
   }
 
-  torrentFilePath(infoHash: string): string {
-    return join(this.folder, `${infoHash}.torrent`)
+  /** Returns the path of the record (`json`), .torrent file, resume data or ownership ledger (`files`). */
+  pathOf(infoHash: string, extension: 'json' | 'torrent' | 'resume' | 'files'): string {
+    return join(this.folder, `${infoHash}.${extension}`)
   }
 
-  /** Path of the torrent's resume data. */
-  resumeDataPath(infoHash: string): string {
-    return join(this.folder, `${infoHash}.resume`)
-  }
-
-  /** Path of the torrent's ownership ledger, which records where its files are and who created them. */
-  ownershipLedgerPath(infoHash: string): string {
-    return join(this.folder, `${infoHash}.files`)
-  }
-
-  async deleteTorrentState(infoHash: string): Promise<void> {
+  deleteTorrentState(infoHash: string): Promise<void> {
     this.unsavedRecords.delete(infoHash)
-    await this.writesByInfoHash.pending.get(infoHash)
-    // Delete the JSON record first. Without it, the torrent's .torrent and resume files are ignored at
-    // startup.
-    await removeFile(join(this.folder, `${infoHash}.json`))
-    await removeFile(this.torrentFilePath(infoHash))
-    await removeFile(this.resumeDataPath(infoHash))
+    return this.writesByInfoHash.run(infoHash, async () => {
+      // Delete the record first. Without it, the other files are ignored at startup.
+      for (const extension of ['json', 'torrent', 'resume'] as const)
+        await removeFile(this.pathOf(infoHash, extension))
+    })
   }
 }
 

@@ -158,7 +158,7 @@ export class FileGuard {
       ({ file }, i) => !(states[i] instanceof Error) && this.recordNewFile(file, states[i]!),
     )
     try {
-      for (const { file } of created) ledger.filesBeingWritten.add(file)
+      for (const { file } of created) ledger.writes.filesBeingWritten.add(file)
       await ledger.writePendingChanges()
       const results = await pool.runFileTask(
         'write',
@@ -171,7 +171,7 @@ export class FileGuard {
         if (Number(now.sizeBytes) === at + bytes.length) written.add(file)
       }
     } finally {
-      for (const { file } of created) ledger.filesBeingWritten.delete(file)
+      for (const { file } of created) ledger.writes.filesBeingWritten.delete(file)
     }
     return written
   }
@@ -246,9 +246,9 @@ export class FileGuard {
    * blocks must not replace it.
    */
   private isPieceVerifiedByOtherTorrent(file: number, piece: number | undefined): boolean {
-    const { ledgersSharingFiles, files } = this.ledger
-    if (piece === undefined || ledgersSharingFiles.size === 0) return false
-    return ledgersSharingFiles
+    const { writes, files } = this.ledger
+    if (piece === undefined) return false
+    return writes.ledgersSharingFiles
       .values()
       .some(
         (other) =>
@@ -259,7 +259,7 @@ export class FileGuard {
   }
 
   private isBeingWritten(file: number): boolean {
-    return this.ledger.filesBeingWritten.has(file)
+    return this.ledger.writes.filesBeingWritten.has(file)
   }
 
   /**
@@ -308,7 +308,7 @@ export class FileGuard {
     }
     ledger.updateFileRecord(file, { dirty: true })
     await ledger.writePendingChanges()
-    ledger.filesBeingWritten.add(file)
+    ledger.writes.filesBeingWritten.add(file)
     const onGap = (): void => {
       if (!this.operationQueues.pending.has(file))
         void this.operationQueues.run(file, () => this.endWriteBurst(file))
@@ -327,7 +327,7 @@ export class FileGuard {
     // Record the file's metadata after our writes, unless another program has replaced the file. The next
     // check then detects the replacement.
     if (now !== null && this.isFileInLedger(file, now)) this.recordStatAfterWrite(file, now)
-    ledger.filesBeingWritten.delete(file)
+    ledger.writes.filesBeingWritten.delete(file)
   }
 
   private recordNewFile(file: number, now: FileState): true {
@@ -338,7 +338,7 @@ export class FileGuard {
 
   private recordStatAfterWrite(file: number, now: FileState): void {
     this.knownStats[file] = now
-    this.ledger.statAfterLastWriteByFile.set(file, now)
+    this.ledger.writes.statAfterLastWriteByFile.set(file, now)
   }
 
   /**

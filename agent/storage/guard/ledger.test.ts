@@ -26,7 +26,7 @@ const change = fc.record({ file: fc.nat(3), record, directory: root, piece: fc.n
 
 test('loads every ledger as it was saved', async (t) => {
   const path = join(await makeTempDir(t), 'ledger')
-  const stateOf = ({ root, files, directories, writtenRegions }: OwnershipLedger) =>
+  const stateOf = ({ root, files, directories, writes: { writtenRegions } }: OwnershipLedger) =>
     structuredClone({ root, files, directories, writtenRegions })
   const property = fc.asyncProperty(root, fc.array(change, { minLength: 1 }), async (root, changes) => {
     const ledger = new OwnershipLedger(TEST_TORRENT_METADATA, path)

@@ -104,6 +104,22 @@ const FSYNC_DELAY_MS = 1000
 /** Writes are recorded once per region of the torrent, so that a fast download needs few appends. */
 const REGION_BYTES = 16 * 1024 * 1024
 
+/** What a ledger knows about recent writes. Only `writtenRegions` is stored. */
+class WriteHistory {
+  /** The regions that the agent has written to since the torrent was last closed cleanly. */
+  readonly writtenRegions = new Set<number>()
+  /** Files that this process is writing right now. */
+  readonly filesBeingWritten = new Set<number>()
+  /** The state of writable files after this process last wrote or inspected them. */
+  readonly statAfterLastWriteByFile = new Map<number, FileStatSnapshot>()
+  /**
+   * Files whose ownership another torrent has transferred to this one since its files were last checked.
+   */
+  readonly inherited = new Map<number, FileStatSnapshot>()
+  /** Torrents with the same data that have written to the same files in this process. */
+  readonly ledgersSharingFiles = new Set<OwnershipLedger>()
+}
+
 export class OwnershipLedger {
   readonly contents: Contents
   /** The torrent's download directory. During a move, some files still have another root. */
@@ -124,21 +140,9 @@ export class OwnershipLedger {
   isUncheckedSinceLoad = false
   /** Absolute paths of the directories that the agent created. */
   readonly directories = new Set<string>()
-  /** The regions that the agent has written to since the torrent was last closed cleanly. */
-  readonly writtenRegions = new Set<number>()
-  /** Files that this process is writing right now. Kept in memory only. */
-  readonly filesBeingWritten = new Set<number>()
-  /** The state of writable files after this process last wrote or inspected them. Kept in memory only. */
-  readonly statAfterLastWriteByFile = new Map<number, FileStatSnapshot>()
-  /**
-   * Files whose ownership another torrent has transferred to this one since its files were last checked. Kept
-   * in memory only.
-   */
-  readonly inherited = new Map<number, FileStatSnapshot>()
-  /** Torrents with the same data that have written to the same files in this process. Kept in memory only. */
-  readonly ledgersSharingFiles = new Set<OwnershipLedger>()
   /** The verified pieces since the torrent was last opened, high bit first. Kept in memory only. */
   verifiedBitfield: Uint8Array | null = null
+  private writeHistory: WriteHistory | undefined
   private path: string | null
   private unwrittenChanges: object[] = []
   /**
@@ -154,6 +158,11 @@ export class OwnershipLedger {
   constructor(contents: Contents, path: string | null) {
     this.contents = contents
     this.path = path
+  }
+
+  /** Created on first use, because its empty collections would be a tenth of a dormant torrent's memory. */
+  get writes(): WriteHistory {
+    return (this.writeHistory ??= new WriteHistory())
   }
 
   /** Index of the parts file, which holds the bytes of skipped files that share a piece with wanted ones. */
@@ -177,12 +186,12 @@ export class OwnershipLedger {
     this.root = snapshot.root
     this.files = snapshot.files.map((record) => ({ ...record, root: record.root ?? snapshot.root }))
     for (const directory of snapshot.directories) this.directories.add(directory)
-    for (const region of snapshot.regions) this.writtenRegions.add(region)
+    for (const region of snapshot.regions) this.writes.writtenRegions.add(region)
     for (const line of rest) {
       const change = parseJsonLine(LedgerChangeEntry, line)
       if (change === null) break
       if ('directory' in change) this.directories.add(change.directory)
-      else if ('region' in change) this.writtenRegions.add(change.region)
+      else if ('region' in change) this.writes.writtenRegions.add(change.region)
       else if (change.file < this.files.length) this.files[change.file] = change.record
     }
     this.hasFinalPaths = true
@@ -220,8 +229,8 @@ export class OwnershipLedger {
   /** Records a piece before it is written, so that the check after a crash can skip the other regions. */
   async recordWrite(piece: number): Promise<void> {
     const region = this.regionOf(piece)
-    if (this.writtenRegions.has(region)) return
-    this.writtenRegions.add(region)
+    if (this.writes.writtenRegions.has(region)) return
+    this.writes.writtenRegions.add(region)
     this.unwrittenChanges.push({ region })
     await this.writePendingChanges()
   }
@@ -307,7 +316,7 @@ export class OwnershipLedger {
     this.hasAppendedSinceSnapshot = false
     await replaceFileAtomically(
       path,
-      `${JSON.stringify({ root, files, directories: [...this.directories], regions: [...this.writtenRegions] })}\n`,
+      `${JSON.stringify({ root, files, directories: [...this.directories], regions: [...this.writes.writtenRegions] })}\n`,
     )
   }
 }

@@ -114,8 +114,8 @@ export class LedgerRegistry {
           wasLastChangedByOwnWrite(other, file, now) &&
           haveIdenticalContent(ledger.contents, other.contents),
       )
-    if (found !== undefined) ledger.ledgersSharingFiles.add(found)
-    found?.ledgersSharingFiles.add(ledger)
+    if (found !== undefined) ledger.writes.ledgersSharingFiles.add(found)
+    found?.writes.ledgersSharingFiles.add(ledger)
     return found
   }
 
@@ -206,7 +206,7 @@ export function parentDirectoriesOf(path: string): string[] {
  * True if the ledger's torrent is writing the file, or no other program has changed it since its last write.
  */
 function wasLastChangedByOwnWrite(
-  { filesBeingWritten, statAfterLastWriteByFile }: OwnershipLedger,
+  { writes: { filesBeingWritten, statAfterLastWriteByFile } }: OwnershipLedger,
   file: number,
   now: FileState,
 ): boolean {

@@ -123,7 +123,8 @@ export class CompletedFileCheck {
     const { fileSet } = this.options
     // Another torrent that downloads into the same files may have overwritten blocks of a piece before its
     // hash check. In that case, hash every piece again.
-    const all = this.options.rehashCompletedFiles || fileSet.fileGuard.ledger.ledgersSharingFiles.size > 0
+    const all =
+      this.options.rehashCompletedFiles || fileSet.fileGuard.ledger.writes.ledgersSharingFiles.size > 0
     const pieces = new Set<number>()
     for (const file of completeFiles) {
       for (const piece of fileSet.layout.piecesOfFile(file))

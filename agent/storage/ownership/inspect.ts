@@ -164,7 +164,7 @@ function unwrittenPieceTest(
 ): (piece: number) => boolean {
   const last = rehashAllFiles ? null : (resumeData ?? leftover)
   const { files, pieceLengthBytes } = layout.contents
-  const mayBeWritten = (piece: number): boolean => ledger.writtenRegions.has(ledger.regionOf(piece))
+  const mayBeWritten = (piece: number): boolean => ledger.writes.writtenRegions.has(ledger.regionOf(piece))
   return (piece) => {
     const [file, next] = layout.filesOverlappingPiece(piece)
     if (file === undefined || next !== undefined) return false
@@ -178,7 +178,7 @@ function unwrittenPieceTest(
     // Any other size shows that a program has rewritten the file since the crash.
     const isOwnSize =
       hasSameSize(saved, now) || size === files[file]!.lengthBytes || mayBeWritten(endPiece - 1)
-    const hasCrashed = dirty && ledger.writtenRegions.size > 0 && matchesStoredFileId(now, id)
+    const hasCrashed = dirty && ledger.writes.writtenRegions.size > 0 && matchesStoredFileId(now, id)
     return (hasCrashed && isOwnSize) || hasSameSizeAndMtime(saved, now)
   }
 }
@@ -210,11 +210,11 @@ export async function recordOwnershipInLedger(
         (wasDownloaded ||
           (role === 'created' && resumeData && layout.hasAllPiecesOfFile(file, resumeData.have)))
       update({ role: verdict, id: now.inodeAndBirthTime, wasDownloaded: isSuspect || undefined })
-      if (verdict === 'adopted' && isFileStatUnchanged(ledger.inherited.get(file), now))
+      if (verdict === 'adopted' && isFileStatUnchanged(ledger.writes.inherited.get(file), now))
         update({ role: 'created', inherited: true })
     }
   }
-  ledger.inherited.clear()
+  ledger.writes.inherited.clear()
   ledger.hasFinalPaths = true
   ledger.isUncheckedSinceLoad = false
   await ledger.writeSnapshotIfChanged()
@@ -371,7 +371,7 @@ function ownOrCoWriterFileRecord(
   const { ledger } = data
   const record = ledger.files[file]!
   // The file came from another torrent, which may have left unverified blocks in it, so mark it as dirty.
-  if (isWritableRole(record.role) && isFileStatUnchanged(ledger.inherited.get(file), now))
+  if (isWritableRole(record.role) && isFileStatUnchanged(ledger.writes.inherited.get(file), now))
     return { ...record, dirty: true }
   const joinsWriters =
     isWritableRole(record.role) || (evidence.hasFailingPiece && record.role !== 'published')

@@ -54,7 +54,7 @@ export function passOwnershipToOtherTorrents(
     }
     // Note the transfer in memory too. Otherwise a running file check of the new owner would record the file
     // as preexisting (`adopted`).
-    newOwner.inherited.set(file, state)
+    newOwner.writes.inherited.set(file, state)
     if (newOwner.files[file]?.role === 'adopted')
       newOwner.updateFileRecord(file, { role: 'created', id: state.inodeAndBirthTime, inherited: true })
   }

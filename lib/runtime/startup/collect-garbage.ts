@@ -6,7 +6,7 @@ const BUSY_CPU_US_PER_SECOND = 100_000
 
 /**
  * Runs one full garbage collection in this thread five seconds from now, which also shrinks the heap. It is
- * skipped if the thread is busy then, because it pauses the thread for some tens of milliseconds.
+ * postponed while the thread is busy, because it pauses the thread for some tens of milliseconds.
  */
 export function collectGarbageAfterStartup(): void {
   setTimeout(() => {
@@ -14,6 +14,7 @@ export function collectGarbageAfterStartup(): void {
     setTimeout(() => {
       const { user, system } = process.threadCpuUsage(since)
       if (user + system < BUSY_CPU_US_PER_SECOND) collectGarbage()
+      else collectGarbageAfterStartup()
     }, 1000).unref()
   }, STARTUP_MS - 1000).unref()
 }

@@ -90,7 +90,7 @@ export const swarmHashes = ({
   infoHashV1,
   infoHashV2,
 }: Pick<Contents, 'infoHashV1' | 'infoHashV2'>): Uint8Array[] =>
-  [infoHashV1, infoHashV2?.subarray(0, INFO_HASH_BYTES)].filter((one) => one != null)
+  (infoHashV1 ? [infoHashV1] : []).concat(infoHashV2?.subarray(0, INFO_HASH_BYTES) ?? [])
 
 function parseMetainfoMembers(members: ReadonlyMap<string, DictionaryMember>, hash: Hash): Metainfo {
   const info = members.get('info')
@@ -157,9 +157,9 @@ const readDhtNodes = (list: Bencode | undefined): Metainfo['nodes'] =>
       : []
   })
 
+const NO_PIECE_LAYERS = new Map<string, Uint8Array>()
+
 const readPieceLayers = (field: Bencode | undefined): ReadonlyMap<string, Uint8Array> =>
-  new Map(
-    isDictionary(field)
-      ? [...field].filter((layer): layer is [string, Uint8Array] => layer[1] instanceof Uint8Array)
-      : [],
-  )
+  isDictionary(field)
+    ? new Map([...field].filter((layer): layer is [string, Uint8Array] => layer[1] instanceof Uint8Array))
+    : NO_PIECE_LAYERS

@@ -9,7 +9,7 @@ import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { type FileState, statRegularFiles } from '../../fs/file-state.ts'
 import { type FILE_TASKS, type FileJob, runFileJob } from '../../fs/file-tasks.ts'
-import type { ConcatenatedPieceHashes, HashJob } from './job.ts'
+import { type ConcatenatedPieceHashes, type HashJob, runHashJob } from './job.ts'
 
 const MAX_THREADS = 16
 /** Idle time after which a thread exits. Each thread uses several megabytes. */
@@ -33,7 +33,11 @@ export class HashPool {
 
   /** Runs a job. Its files must stay open until the promise settles. Rejects if the pool is closed. */
   hash(job: HashJob): Promise<ConcatenatedPieceHashes> {
-    return this.run(job)
+    return this.run<ConcatenatedPieceHashes>(job).catch((error) => {
+      if (this.isClosed) throw error
+      // No thread starts once the working directory is deleted. That must not make intact pieces fail.
+      return runHashJob(job)
+    })
   }
 
   /** Runs a file operation once for each list of arguments, and returns its results or errors. */
