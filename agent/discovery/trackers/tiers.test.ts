@@ -130,7 +130,7 @@ for (const file of readdirSync(TESTDATA_URL).filter((name) => name.startsWith('t
         world.sendDueAnnounces()
       },
       stop() {
-        world.log(`stopped to: ${world.tiers.stopAndListTrackersToNotify().map(({ url }) => url)}`)
+        world.log(`stopped to: ${world.tiers.listTrackersToNotify().map(({ url }) => url)}`)
       },
     }
     await runCases(new URL(file, TESTDATA_URL), (c) => {
@@ -210,7 +210,7 @@ function runRandomScenario(seed: number): void {
     world.tiers.trackers.some(({ state }) => state === 'working'),
     `seed ${seed}: no tracker works`,
   )
-  const stoppedUrls = world.tiers.stopAndListTrackersToNotify().map(({ url }) => url)
+  const stoppedUrls = world.tiers.listTrackersToNotify().map(({ url }) => url)
   for (const url of known.keys())
     assert.ok(stoppedUrls.includes(url), `seed ${seed}: ${url} did not receive stopped`)
 }

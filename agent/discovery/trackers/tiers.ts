@@ -276,21 +276,14 @@ export class TrackerTiers {
     )
   }
 
-  /** Ends announcing. Returns copies of the trackers that may know this peer and must receive `stopped`. */
-  stopAndListTrackersToNotify(): Tracker[] {
-    const toNotify = this.trackers
+  /** Returns copies of the trackers that may know this peer and must receive `stopped`. */
+  listTrackersToNotify(): Tracker[] {
+    return this.trackers
       .filter(({ mayListThisPeer, state }) => mayListThisPeer || state === 'announcing')
       .map((tracker) => ({
         ...tracker,
         needsCompletedEvent: tracker.needsCompletedEvent || this.completedEventState === 'pending',
       }))
-    for (const tracker of this.trackers) {
-      tracker.mayListThisPeer = tracker.needsCompletedEvent = false
-      if (tracker.state === 'unusable' || tracker.state === 'failing') continue
-      tracker.state = 'idle'
-      tracker.nextAnnounceAtMs = tracker.earliestReannounceAtMs = INFINITE_PAST_MS
-    }
-    return toNotify
   }
 
   /**

@@ -279,9 +279,7 @@ export class TorrentAnnouncer {
     const stats = this.options.stats()
     const stops = this.ownAndExtraTiers.flatMap((tiers) => {
       const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
-      const contacted = tiers
-        .stopAndListTrackersToNotify()
-        .filter(({ url }) => url in this.latestAnnounceByUrl)
+      const contacted = tiers.listTrackersToNotify().filter(({ url }) => url in this.latestAnnounceByUrl)
       return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, stats) }))
     })
     // If the torrent restarts, its announces to every tracker wait briefly for these `stopped` announces,
