@@ -17,12 +17,13 @@ import {
 } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
+import { readFileIfExists } from '../storage/fs/state-files.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
 import { firstPathComponent } from '../storage/guard/registry.ts'
 import type { SharedDiskResources } from '../storage/io/disk.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
-import { encodeResumeData } from '../storage/io/resume.ts'
+import { decodeResumeData, encodeResumeData } from '../storage/io/resume.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
 import {
   moveFiles,
@@ -151,7 +152,8 @@ export class TorrentFiles {
     if (!hasFinalPaths || contents.files.length > MAX_FILES_OF_DORMANT_TORRENT) return null
     if (files.some(({ dirty, transfer, differs }) => transfer || differs || (dirty && isUncheckedSinceLoad)))
       return null
-    const saved = await loadResumeData(contents, this.resumeDataPath)
+    const bytes = await readFileIfExists(this.resumeDataPath).catch(() => null)
+    const saved = bytes && decodeResumeData(contents, bytes)
     if (saved === null || saved.unverifiedFiles.size > 0 || countSetBits(saved.have) < contents.piecesCount)
       return null
     const stats = await this.statFiles()

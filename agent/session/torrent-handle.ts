@@ -297,7 +297,8 @@ export class TorrentHandle {
       const hasNews = run.torrent.uploadedBytes + run.torrent.downloadedBytes + record.recentPeers.length > 0
       await Promise.all([hasNews && this.saveRun(run), context.peerManager.closeTorrent(run)])
     }
-    this.tick(context.now(), run !== null)
+    // Only the scheduler knows whether peers can find the torrent, so this sample adds no idle time.
+    this.tick(context.now(), false)
     return true
   }
 

@@ -1,13 +1,13 @@
 // Opens a torrent's storage: loads its resume data, locates and checks its files, and returns the
 // `TorrentStore`.
 
+import { readFile } from 'node:fs/promises'
 import type { Contents } from '../../lib/wire/bittorrent/contents.ts'
 import { bitfieldByteLength } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
 import { replaceFileAtomically } from './fs/atomic-write.ts'
 import { isFileStatUnchanged } from './fs/file-state.ts'
 import { FileLayout } from './fs/layout.ts'
-import { readFileIfExists } from './fs/state-files.ts'
 import { isWritableRole, OwnershipLedger } from './guard/ledger.ts'
 import { createPieceVerifier } from './io/digest.ts'
 import type { SharedDiskResources } from './io/disk.ts'
@@ -54,7 +54,7 @@ export const leftoverPathOf = (resumeDataPath: string): string => `${resumeDataP
 
 /** Returns the stored resume data, or null if it is missing or invalid. */
 export async function loadResumeData(contents: Contents, stateFile: string): Promise<ResumeData | null> {
-  const bytes = await readFileIfExists(stateFile).catch(() => null)
+  const bytes = await readFile(stateFile).catch(() => null)
   return bytes === null ? null : decodeResumeData(contents, bytes)
 }
 

@@ -101,10 +101,10 @@ test('a dormant version of a dataset responds in its secret swarm, and only to t
   const seed = await startDormantSeed(t, { config, fields })
   const leecher = await startLeecher(t, seed, config, fields)
   const { address, port } = endpointOf(seed)
-  const stranger = connect(port, address).on('error', () => {})
+  const outsider = connect(port, address).on('error', () => {})
   const flags = { fast: true, extended: true, dht: false, v2: false }
-  stranger.write(encodeHandshake({ infoHash: seed.handle.infoHashes[0]!, peerId: randomBytes(20), ...flags }))
-  assert.deepEqual(await stranger.toArray(), [])
+  outsider.write(encodeHandshake({ infoHash: seed.handle.infoHashes[0]!, peerId: randomBytes(20), ...flags }))
+  assert.deepEqual(await outsider.toArray(), [])
   assert.equal(seed.session.indexes.awake.size, 0)
   for (const { session } of [seed, leecher]) session.context.datasetAccess.setClusterPeers([address])
   leecher.handle.connectToPeers([{ address, port }])
