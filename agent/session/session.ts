@@ -1,6 +1,7 @@
 // The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
+import { statfs } from 'node:fs/promises'
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
@@ -8,6 +9,7 @@ import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { takeTurns } from '../discovery/turns.ts'
 import { exists } from '../storage/fs/file-state.ts'
+import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
 import { fullPath } from '../storage/guard/ledger.ts'
 import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/ownership/import.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
@@ -129,12 +131,18 @@ export class Session {
     const interrupted = [...this.torrents.values()].filter(({ record }) => record.removing)
     this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
     this.fileScanTimer = setTimeout(() => void this.scanForChangedFiles(), FILE_SCAN_INTERVAL_MS)
-    void this.startAllTorrents()
+    // Each disk is probed first, so that one that does not respond blocks only one of Node's I/O threads.
+    const mountPoints = listMountPoints()
+    const diskOf = ({ record }: TorrentHandle): string => mountPointOf(record.folder, mountPoints)
+    for (const [disk, entries] of Map.groupBy(this.torrents.values(), diskOf)) {
+      const start = () => this.startTorrents(entries)
+      statfs(disk).then(start, start)
+    }
   }
 
-  private async startAllTorrents(): Promise<void> {
+  private async startTorrents(entries: readonly TorrentHandle[]): Promise<void> {
     let batch: Promise<void>[] = []
-    for (const entry of this.torrents.values()) {
+    for (const entry of entries) {
       batch.push(entry.startOrStopAsConfigured())
       if (entry.record.completedAt !== null && batch.length < SEEDS_PER_BATCH) continue
       await awaitOrTimeOut(MAX_START_WAIT_MS * batch.length, Promise.all(batch))

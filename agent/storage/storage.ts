@@ -2,7 +2,7 @@
 // written piece by piece. Only verified pieces are served to peers. If the disk is full or missing, the
 // download pauses until a retry succeeds.
 
-import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
+import { limitConcurrency, sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { unpaddedPieceBytes } from '../../lib/wire/bittorrent/contents.ts'
 import { LEAF_BYTES } from '../../lib/wire/bittorrent/merkle.ts'
 import { countSetBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
@@ -87,7 +87,7 @@ export class TorrentStore implements MemoryConsumer {
   /** Bitfield of the pieces that have passed a hash check since the store was opened. */
   private readonly hashedSinceOpen: Uint8Array
   private missingPieceCount: number
-  private lastQueuedSave: Promise<void> = Promise.resolve()
+  private readonly enqueueSave = limitConcurrency(1)
   private scheduledSave: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
   /** Number of disk operations that have failed and are being retried. */
   private retryingOperationCount = 0
@@ -263,9 +263,7 @@ export class TorrentStore implements MemoryConsumer {
 
   /** Saves the current resume data. The store also saves automatically some time after each change. */
   saveResumeData(): Promise<void> {
-    const next = this.lastQueuedSave.catch(() => {}).then(() => this.syncAndWriteResumeData())
-    this.lastQueuedSave = next
-    return next
+    return this.enqueueSave(() => this.syncAndWriteResumeData())
   }
 
   /**

@@ -191,20 +191,32 @@ test('small files continue when a disk has free inodes again', NEEDS_ROOT, async
   f.assertExactFiles(fileContentsByPath(torrent), disk.path)
 })
 
-test('unresponsive shared directories do not block the other directories', NEEDS_MERGERFS, async (t) => {
+/** Mounts mergerfs with a server that can be stopped. Call it before creating the fixture. */
+async function mountStoppableDisk(t: TestContext) {
   const base = fs.mkdtempSync(join(tmpdir(), 'skep-fuse-'))
   const [branch, mountPoint] = [join(base, 'branch'), join(base, 'mount')]
   // There are more directories than threads for file system calls.
   const names = [...'abcde']
   for (const path of [mountPoint, ...names.map((name) => join(branch, name))])
     fs.mkdirSync(path, { recursive: true })
-  const server = spawn('mergerfs', ['-f', '-o', 'cache.attr=0,cache.entry=0', branch, mountPoint])
+  const server = spawn('mergerfs', [
+    '-f',
+    '-o',
+    'use_ino,minfreespace=1M,cache.attr=0,cache.entry=0',
+    branch,
+    mountPoint,
+  ])
   t.after(async () => {
     server.kill('SIGKILL')
     execFileSync('umount', ['-l', mountPoint])
     fs.rmSync(base, { recursive: true })
   })
   await until('mergerfs is mounted', 30_000, () => fs.existsSync(join(mountPoint, 'a')))
+  return { server, mountPoint, names }
+}
+
+test('unresponsive shared directories do not block the other directories', NEEDS_MERGERFS, async (t) => {
+  const { server, mountPoint, names } = await mountStoppableDisk(t)
   const f = await Fixture.createWithoutAgent(t)
   const config = {
     shareDirs: [...names.map((name) => join(mountPoint, name)), f.shareDir],
@@ -222,4 +234,26 @@ test('unresponsive shared directories do not block the other directories', NEEDS
     await f.addAndDownload(torrent)
   }
   await withTimeout('using the other directories', 60_000, useOtherDirectories())
+})
+
+test('torrents on an unresponsive disk do not block a restart for other disks', NEEDS_MERGERFS, async (t) => {
+  const { server, mountPoint, names } = await mountStoppableDisk(t)
+  const f = await Fixture.createWithoutAgent(t)
+  const config = { shareDirs: [mountPoint] }
+  await f.restartAgent(config)
+  const blocked = names.map((name) => testTorrent(`${name}.mkv`, randomBytes(1000)))
+  for (const torrent of blocked) await f.addAndDownload(torrent, { folder: mountPoint })
+  const seed = singleFileTorrent()
+  await f.addAndDownload(seed)
+  await f.stopAgent()
+  server.kill('SIGSTOP')
+  const useOtherDisk = async (): Promise<void> => {
+    await f.restartAgent(config)
+    await f.assertComplete(seed)
+    await f.addAndDownload(testTorrent('other', randomBytes(50_000)))
+    assert.equal((await f.removeWithData(seed))?.deleted, 1)
+  }
+  await withTimeout('using the other disk', 60_000, useOtherDisk())
+  server.kill('SIGCONT')
+  for (const torrent of blocked) await f.assertComplete(torrent)
 })

@@ -32,7 +32,7 @@ test('downloads and deletes small files with few asynchronous calls', async (t) 
   f.assertExactFiles(fileContentsByPath(torrent))
   const deleteCalls = await countFileSystemCalls(() => f.removeWithData(torrent))
   assert.deepEqual(fs.readdirSync(f.downloadDir), [])
-  assert.ok(downloadCalls < 9 * 3000 && deleteCalls < 2 * 3000, `${downloadCalls} and ${deleteCalls} calls`)
+  assert.ok(downloadCalls < 4 * 3000 && deleteCalls < 3000, `${downloadCalls} and ${deleteCalls} calls`)
 })
 
 test("keeps the user's files that appear at the paths of small files, and later edits", async (t) => {

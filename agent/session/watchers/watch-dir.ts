@@ -66,17 +66,12 @@ export async function startWatchDirPolling(session: Session, folder: string): Pr
     for (const name of names) await processFile(name).catch(() => {})
   }
 
-  let scanning = Promise.resolve()
-  let busy = false
+  let scanning: Promise<void> | null = null
   const timer = setInterval(() => {
-    if (busy) return
-    busy = true
-    scanning = scan()
+    scanning ??= scan()
       // The directory may be temporarily missing, as with a disconnected disk. Retry at the next scan.
       .catch(() => {})
-      .finally(() => {
-        busy = false
-      })
+      .finally(() => (scanning = null))
   }, POLL_INTERVAL_MS)
   return async () => {
     clearInterval(timer)

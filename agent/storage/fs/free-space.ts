@@ -39,11 +39,10 @@ export class FreeSpaceMonitor {
 
   async refresh(): Promise<void> {
     this.isRefreshing = true
-    const found = await statfs(this.folder).catch(() => null)
-    this.cachedFreeBytes =
-      found === null
-        ? null
-        : Math.floor((found.bavail * found.bsize) / ROUNDING_STEP_BYTES) * ROUNDING_STEP_BYTES
+    this.cachedFreeBytes = await statfs(this.folder).then(
+      ({ bavail, bsize }) => Math.floor((bavail * bsize) / ROUNDING_STEP_BYTES) * ROUNDING_STEP_BYTES,
+      () => null,
+    )
     this.refreshedAtMs = performance.now()
     this.isRefreshing = false
   }

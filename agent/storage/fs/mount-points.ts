@@ -16,7 +16,7 @@ export function listMountPoints(): string[] {
 
 /** Returns the mount point of the file system that holds a resolved path, which need not exist. */
 export const mountPointOf = (path: string, mountPoints = listMountPoints()): string =>
-  mountPoints.findLast((mountPoint) => isWithin(path, mountPoint)) ?? sep
+  mountPoints.findLast((mountPoint) => (path + sep).startsWith(mountPoint + sep)) ?? sep
 
 /** True if `path` is or lies in `folder`. It compares text, and does not follow symbolic links. */
 export const isWithin = (path: string, folder: string): boolean =>

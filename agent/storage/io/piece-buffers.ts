@@ -188,10 +188,7 @@ export class PieceBuffers {
     const partial = this.partialPieces.get(piece)
     if (partial === undefined) return
     this.stopTrackingPiece(partial)
-    const writesSettled = partial.lastQueuedWrite.then(
-      () => this.freeChunks(partial),
-      () => this.freeChunks(partial),
-    )
+    const writesSettled = partial.lastQueuedWrite.catch(() => {}).then(() => this.freeChunks(partial))
     this.discardedPieceWrites.set(piece, writesSettled)
     void writesSettled.then(
       () => this.discardedPieceWrites.get(piece) === writesSettled && this.discardedPieceWrites.delete(piece),
