@@ -25,7 +25,7 @@ export class FileHandleCache {
   /** Descriptors that are open, being opened or being closed. */
   private openDescriptorCount = 0
   private reservedDescriptorCount = 0
-  private descriptorWaiters: (() => void)[] = []
+  private readonly descriptorWaiters: (() => void)[] = []
 
   /** `limit` is the maximum number of open files, at least 2. */
   constructor(limit: number) {
@@ -131,9 +131,6 @@ export class FileHandleCache {
   }
 
   private wakeWaiters(): void {
-    if (this.descriptorWaiters.length === 0) return
-    const { descriptorWaiters } = this
-    this.descriptorWaiters = []
-    for (const resolve of descriptorWaiters) resolve()
+    if (this.descriptorWaiters.length > 0) for (const resolve of this.descriptorWaiters.splice(0)) resolve()
   }
 }

@@ -9,14 +9,11 @@ import { replaceFileAtomically } from './atomic-write.ts'
 const OWNER_ONLY_DIR_MODE = 0o700
 
 /** Creates a directory for user data, with the permissions that the umask allows. */
-export const makeFolder = async (path: string): Promise<void> => {
-  await mkdir(path, { recursive: true })
-}
+export const makeFolder = (path: string): Promise<unknown> => mkdir(path, { recursive: true })
 
 /** Creates a directory that only the agent's user can access, regardless of the umask. */
-export const makePrivateFolder = async (path: string): Promise<void> => {
-  await mkdir(path, { recursive: true, mode: OWNER_ONLY_DIR_MODE })
-}
+export const makePrivateFolder = (path: string): Promise<unknown> =>
+  mkdir(path, { recursive: true, mode: OWNER_ONLY_DIR_MODE })
 
 const writesByPath = new TaskQueues<string>()
 

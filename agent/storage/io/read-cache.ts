@@ -74,9 +74,9 @@ export class ReadCache implements ChunkOwner {
 
   /** Invalidates the cached chunks of a piece, or of all pieces if `piece` is null. */
   invalidate(piece: number | null): void {
-    for (const key of [...this.memoryChunkByKey.keys()])
+    for (const key of this.memoryChunkByKey.keys())
       if (piece === null || this.pieceOfChunkKey(key) === piece) this.evictChunk(key)
-    for (const key of [...this.chunkKeysBeingRead])
+    for (const key of this.chunkKeysBeingRead)
       if (piece === null || this.pieceOfChunkKey(key) === piece) this.chunkKeysBeingRead.delete(key)
     if (piece === null) this.chunkKeysToRead.clear()
   }

@@ -67,10 +67,10 @@ export class HashPool {
     await Promise.all([...this.idleThreads.keys()].map((thread) => this.stopThread(thread)))
   }
 
-  private async run<T>(job: Job): Promise<T> {
+  private run<T>(job: Job): Promise<T> {
     const result = this.limit(() => this.runInThread<T>(job))
     this.jobs.add(result)
-    return await result.finally(() => this.jobs.delete(result))
+    return result.finally(() => this.jobs.delete(result))
   }
 
   private async runInThread<T>(job: Job): Promise<T> {
