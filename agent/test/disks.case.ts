@@ -40,6 +40,9 @@ export function mountExt4(t: TestContext, megabytes = 16, inodes = 4096) {
     cutPower() {
       const script = 'open(D, "<", shift) && ioctl(D, 0x8004587d, $flags = pack("L", 2)) or die $!'
       execFileSync('perl', ['-e', script, path])
+      // Another mount namespace may keep the dead file system mounted, so the next mount needs a new device.
+      fs.copyFileSync(image, `${image}.new`)
+      fs.renameSync(`${image}.new`, image)
     },
   }
   disk.mount()
