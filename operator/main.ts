@@ -57,13 +57,14 @@ export async function operatorCommand(args: string[]): Promise<number> {
   }
 }
 
-/** Subcommands that run in Job pods. */
+/** Subcommands that run in other pods than the operator's. */
 const JOB_SUBCOMMAND_LOADERS: Readonly<Record<string, () => Promise<(args: string[]) => Promise<number>>>> = {
   'backup-run': async () => (await import('./jobs/backup.ts')).runBackupJob,
   'restore-run': async () => (await import('./jobs/backup.ts')).runRestoreJob,
   'purge-run': async () => (await import('./jobs/purge.ts')).runPurgeJob,
   crds: async () => (await import('./jobs/hooks.ts')).applyCrdsCommand,
   'expand-claims': async () => (await import('./jobs/hooks.ts')).expandClaimsCommand,
+  'csi-plugin': async () => (await import('./csi/plugin.ts')).csiPluginCommand,
   'await-rollout': async () => (await import('./jobs/hooks.ts')).awaitRolloutCommand,
 }
 

@@ -167,7 +167,7 @@ agents:
   mode: StatefulSet
   # -- Number of agent pods in StatefulSet mode. They use this cluster as their tracker.
   replicas: 0
-  # -- Directory on each node in DaemonSet mode. The files of Torrent resources appear below its subdirectory datasets.
+  # -- Directory on each node in DaemonSet mode. It holds the files of Torrent resources, and must equal hostPath of the skep-csi chart.
   hostPath: /var/lib/skep
   # -- Origins with internal addresses from which Torrent resources may fetch, as HOST, HOST:PORT or a CIDR network, such as minio.storage.svc:9000.
   internalOrigins: []
@@ -196,6 +196,14 @@ agents:
       memory: 1Gi
   # -- Additional flags for `skep agent`.
   extraArgs: []
+  # -- Additional environment variables of the agent container, such as HTTPS_PROXY.
+  extraEnv: []
+  # -- Additional volumes of the agent pods.
+  extraVolumes: []
+  # -- Additional volume mounts of the agent container.
+  extraVolumeMounts: []
+  # -- PriorityClass of the agent pods.
+  priorityClassName: ""
   # -- Node selector for the agent pods.
   nodeSelector: {}
   # -- Tolerations for the agent pods.

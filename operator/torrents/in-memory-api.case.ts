@@ -30,10 +30,7 @@ export class InMemoryCluster {
       serverSideApply: async (object) => this.put(object),
       patchMetadata: async (kind, namespace, name, metadata) => {
         const before = get(kind, namespace, name)!
-        const after = this.put({ ...before, metadata: { ...before.metadata, ...metadata } })
-        if (after.metadata.deletionTimestamp && after.metadata.finalizers?.length === 0)
-          this.remove(kind, name)
-        return after
+        return this.put({ ...before, metadata: { ...before.metadata, ...metadata } })
       },
       putStatus: async ({ kind, metadata }, status) =>
         this.put({ ...get(kind, '', metadata.name)!, status: { ...status } }),
@@ -110,12 +107,6 @@ export class InMemoryCluster {
 
   getTorrent(name: string): Torrent | undefined {
     return this.objects.get(`Torrent/${name}`) as Torrent | undefined
-  }
-
-  /** Requests the deletion of a Torrent, which then waits for its finalizer. */
-  deleteTorrent(name: string): void {
-    const before = this.objects.get(`Torrent/${name}`)!
-    this.put({ ...before, metadata: { ...before.metadata, deletionTimestamp: new Date().toISOString() } })
   }
 
   remove(kind: string, name: string): void {

@@ -14,6 +14,7 @@ import {
   readFileSync,
   rmSync,
   statSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { connect } from 'node:net'
@@ -45,7 +46,12 @@ let origin: Origin
 let tracker: Tracker
 let trackerControl: { endpoint: string; token: string }
 
-const pathOn = (node: string, ...below: string[]): string => join(folder, node, 'datasets/ml', ...below)
+/** Returns a path on a node. `NAME/current` stands for the published version of a Torrent. */
+const pathOn = (node: string, ...below: string[]): string =>
+  join(folder, node, 'datasets/ml', ...below).replace(
+    /([^/]+)\/current\b/,
+    (_, name) => `${name}/${cluster.getTorrent(name)!.status!.infoHash}`,
+  )
 
 async function startNode(node: string, labels: Record<string, string> = {}): Promise<void> {
   const flags = {
@@ -83,8 +89,10 @@ function distribute(name: string, spec: Torrent['spec']): Promise<TorrentStatus>
 }
 
 async function deleteTorrent(name: string): Promise<void> {
-  cluster.deleteTorrent(name)
-  await reconcileUntil(`${name} is deleted`, () => cluster.getTorrent(name) === undefined)
+  cluster.remove('Torrent', name)
+  const isStoredOn = ([node, { program }]: [string, RunningAgent]): boolean =>
+    program.alive() && existsSync(pathOn(node, `../.store/ml.${name}`))
+  await reconcileUntil(`${name} is deleted`, () => !agents.entries().some(isStoredOn))
 }
 
 function assertFiles(nodes: Iterable<string>, directory: string, files: Record<string, Buffer>): void {
@@ -182,16 +190,15 @@ test('a Torrent reaches the selected nodes, reuses data in new versions and foll
     statSync(pathOn('b', 'model', infoHash!, 'weights.bin')).ino
   assert.equal(inodeOf(first), inodeOf(second))
 
+  // A new version removes the link of release 0.5.0.
+  symlinkSync(second.infoHash!, join(pathOn('c', 'model'), 'current'))
   const third = await distribute('model', { source: { urls: urls.slice(0, 1) } })
   assert.equal(third.originBytes, 0)
-  assert.deepEqual(
-    readdirSync(pathOn('c', 'model')).sort(),
-    [second.infoHash, third.infoHash, 'current'].sort(),
-  )
+  assert.deepEqual(readdirSync(pathOn('c', 'model')).sort(), [second.infoHash, third.infoHash].sort())
 
   await distribute('model', { source: { urls: urls.slice(0, 1) }, retention: { onDelete: 'Retain' } })
   await deleteTorrent('model')
-  assertFiles(agents.keys(), 'model/current', { 'weights.bin': weights })
+  assertFiles(agents.keys(), `model/${third.infoHash}`, { 'weights.bin': weights })
   await distribute('model', { source: { urls: urls.slice(0, 1) } })
   assert.equal(await downloadedBytesOn('b', third.infoHash!), 0)
   await deleteTorrent('model')
@@ -347,8 +354,9 @@ test('another agent takes over from a dead publisher, and credentials are stored
 
 test('a node repairs damaged files, and one that missed a deletion catches up', async () => {
   const bytes = origin.files.get('/private')!
+  const { infoHash } = cluster.getTorrent('private')!.status!
   const isIntact = (node: string): boolean => {
-    const path = pathOn(node, 'private/current/private')
+    const path = pathOn(node, `private/${infoHash}/private`)
     return existsSync(path) && bytes.equals(readFileSync(path))
   }
   // One of these nodes has published the file, and the other has downloaded it.
@@ -356,7 +364,7 @@ test('a node repairs damaged files, and one that missed a deletion catches up', 
     writeFileSync(pathOn(node, 'private/current/private'), 'damaged', { flag: 'r+' })
   await reconcileUntil('the files are repaired', () => isIntact('a') && isIntact('b'))
   // A version that is removed by hand comes back.
-  const [{ client }, torrents] = [agents.get('b')!, [cluster.getTorrent('private')!.status!.infoHash!]]
+  const [{ client }, torrents] = [agents.get('b')!, [infoHash!]]
   await client.request({ command: 'remove', torrents, data: false })
   await until('the version is seeded again', TIMEOUT_MS, async () => {
     await cluster.reconcile()

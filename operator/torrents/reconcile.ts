@@ -8,19 +8,14 @@ import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
 import type { Torrent } from '../api/types.ts'
 import { writeStatusIfChanged } from '../controller/status.ts'
-import {
-  type AgentCommand,
-  datasetNameOf,
-  type Problem,
-  planDeletion,
-  planTorrent,
-} from '../plan/torrents/plan.ts'
+import { type AgentCommand, datasetNameOf, type Problem, planTorrent } from '../plan/torrents/plan.ts'
 import type { AgentView } from '../plan/torrents/publisher.ts'
 import { originFilesOf } from '../plan/torrents/source.ts'
 import type { AgentClient } from './agent-client.ts'
 import { type Agent, type AgentGroup, keyOfGroup, observeAgents, type TorrentsApi } from './agents.ts'
 
-const FINALIZER = 'skep.dev/torrent'
+/** Release 0.5.0 added this finalizer. It blocks the deletion of a namespace that also has the operator. */
+const OLD_FINALIZER = 'skep.dev/torrent'
 const BUSY_POLL_INTERVAL_MS = 1000
 const IDLE_POLL_INTERVAL_MS = 5000
 /** How long a reconcile waits for a group of agents. */
@@ -100,30 +95,19 @@ function reportNewTokenErrors(context: TorrentsContext, groups: readonly AgentGr
 /** Returns true if the Torrent should be reconciled again soon. */
 async function reconcileTorrent(
   context: TorrentsContext,
-  cached: Torrent,
+  torrent: Torrent,
   groups: readonly AgentGroup[],
 ): Promise<boolean> {
   const { api } = context
-  const { namespace, name, resourceVersion, finalizers = [], deletionTimestamp } = cached.metadata
-  const setFinalizers = async (list: readonly string[]): Promise<Torrent> =>
-    (await api.patchMetadata('Torrent', namespace, name, {
-      finalizers: list,
-      resourceVersion,
-    })) as unknown as Torrent
-  const group = findAgentGroup(context, cached, groups)
+  const { namespace, name, resourceVersion, finalizers = [] } = torrent.metadata
+  if (finalizers.includes(OLD_FINALIZER)) {
+    const others = finalizers.filter((other) => other !== OLD_FINALIZER)
+    await api.patchMetadata('Torrent', namespace, name, { finalizers: others, resourceVersion })
+    return true
+  }
+  const group = findAgentGroup(context, torrent, groups)
   if ('agents' in group && group.isForeign) return false
   const agents = 'agents' in group ? group.agents : []
-  if (deletionTimestamp !== undefined) {
-    if (!finalizers.includes(FINALIZER)) return false
-    const { commands, isDone } = planDeletion(
-      cached,
-      agents.map((agent) => viewOf(agent, cached, false)),
-    )
-    await sendCommands(cached, agents, commands, undefined)
-    if (isDone) await setFinalizers(finalizers.filter((other) => other !== FINALIZER))
-    return !isDone
-  }
-  const torrent = finalizers.includes(FINALIZER) ? cached : await setFinalizers([...finalizers, FINALIZER])
   const selector = Object.entries(torrent.spec.nodeSelector ?? {})
   const labels = selector.length === 0 ? new Map() : await api.listNodeLabels()
   const isSelected = ({ nodeName }: Agent): boolean =>
@@ -299,7 +283,7 @@ async function exportTorrent(agents: readonly Agent[], infoHash: string): Promis
   return undefined
 }
 
-/** Removes the datasets whose Torrent was deleted while their agent was unavailable. */
+/** Removes the datasets whose Torrent has been deleted. Each follows the last retention that it was given. */
 async function removeOrphans(
   context: TorrentsContext,
   agents: readonly Agent[],

@@ -17,6 +17,7 @@ import { toYamlDocuments } from './yaml.ts'
 export const ROOT = join(import.meta.dirname, '../..')
 export const CHART_DIR = join(ROOT, 'charts/skep')
 export const OPERATOR_CHART_DIR = join(ROOT, 'charts/skep-operator')
+export const CSI_CHART_DIR = join(ROOT, 'charts/skep-csi')
 /** Folders that hold only files from `generateFilesWithoutHelm`. */
 export const GENERATED_FOLDERS = ['charts/skep-operator'] as const
 
@@ -31,11 +32,13 @@ export function generateFilesWithoutHelm(): Files {
   for (const [name, chart, readme] of [
     ['skep', skep, 'README.in.md'],
     ['skep-operator', operatorChartFiles(CHART_DIR, skep), 'README.operator.in.md'],
+    ['skep-csi', new Map<string, string>(), 'README.csi.in.md'],
   ] as const) {
-    const values = chart.get('values.yaml') ?? readFileSync(join(CHART_DIR, 'values.yaml'), 'utf8')
+    const values = chart.get('values.yaml') ?? readRepoFile(`charts/${name}/values.yaml`)
     chart.set('values.schema.json', toJsonText(valuesSchema(name, values, crds[0]!.object)))
     chart.set('README.md', renderChartReadme(values, readRepoFile(`tools/chart/${readme}`)))
-    for (const { file, object } of crds) chart.set(`crds/${file}`, toYamlDocuments([object]))
+    if (name !== 'skep-csi')
+      for (const { file, object } of crds) chart.set(`crds/${file}`, toYamlDocuments([object]))
     for (const [path, text] of chart) files.set(`charts/${name}/${path}`, text)
   }
   for (const { file, object } of crds) files.set(`manifests/crd/${file}`, toYamlDocuments([object]))

@@ -27,7 +27,11 @@ export const FILE_NAMES = {
   package: `skep-${VERSION}.tgz`,
   archive: `skep-${VERSION}-${PLATFORM}.tar.gz`,
   image: `skep-${VERSION}-image-${PLATFORM}.tar.gz`,
-  charts: { skep: `chart-skep-${VERSION}.tgz`, 'skep-operator': `chart-skep-operator-${VERSION}.tgz` },
+  charts: {
+    skep: `chart-skep-${VERSION}.tgz`,
+    'skep-operator': `chart-skep-operator-${VERSION}.tgz`,
+    'skep-csi': `chart-skep-csi-${VERSION}.tgz`,
+  },
 }
 
 const ARCHIVE_PATHS = [

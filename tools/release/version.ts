@@ -14,6 +14,7 @@ const PREFIX_BY_FILE: Readonly<Record<string, RegExp>> = {
   Dockerfile: /^ARG VERSION=/,
   'README.md': /\*\*Status:\*\* version |^ {2}Skep /,
   'charts/skep/Chart.yaml': /^version: |^appVersion: /,
+  'charts/skep-csi/Chart.yaml': /^version: |^appVersion: /,
   'docs/getting-started/quickstart.md': /^ {2}Skep /,
   'docs/kubernetes/install.md': /registry\.example\/skep:/,
   'manifests/k6/testrun.yaml': /registry\.example\/skep:/,

@@ -3,10 +3,11 @@
 //
 //   DATASET-DIR/.store/NAMESPACE.NAME/INFO-HASH/NAMESPACE.NAME/...   the torrent's files
 //   DATASET-DIR/NAMESPACE/NAME/INFO-HASH/...                         hard links to them
-//   DATASET-DIR/NAMESPACE/NAME/current                               a symbolic link to INFO-HASH
+//
+// The CSI plugin (operator/csi) creates the volumes of pods from the visible directory.
 
 import { constants } from 'node:fs'
-import { copyFile, link, mkdir, open, readdir, rename, rm, rmdir, symlink } from 'node:fs/promises'
+import { copyFile, link, mkdir, open, readdir, rename, rm, rmdir, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
 import { fsyncDirectory } from '../../storage/fs/atomic-write.ts'
@@ -17,7 +18,6 @@ import { preferredFilePaths } from '../../storage/ownership/place.ts'
 import type { TorrentHandle } from '../torrent-handle.ts'
 
 export const STORE_DIR_NAME = '.store'
-const CURRENT_LINK_NAME = 'current'
 const INFO_HASH_PATTERN = /^[0-9a-f]{40}$/
 
 /** A file of a complete version. `path` is below the version's directory, and `storedAt` is absolute. */
@@ -103,8 +103,8 @@ export class DatasetFiles {
   }
 
   /**
-   * Makes a complete version visible with one rename, and points `current` at it. If it is already visible,
-   * restores the files that are missing or differ from the store.
+   * Makes a complete version visible with one rename. If it is already visible, restores the files that are
+   * missing or differ from the store.
    */
   async showVersion(infoHash: string, files: readonly StoredFile[]): Promise<void> {
     const [final, temporary] = [join(this.visibleDir, infoHash), join(this.storeDir, 'new')]
@@ -123,9 +123,9 @@ export class DatasetFiles {
       changedDirs.add(dirname(target))
     }
     for (const directory of changedDirs) await fsyncDirectory(directory)
-    if (!isVisible) await rename(temporary, final)
-    await symlink(infoHash, temporary)
-    await rename(temporary, join(this.visibleDir, CURRENT_LINK_NAME))
+    if (isVisible) return
+    await this.removeOldLink()
+    await rename(temporary, final)
     await fsyncDirectory(this.visibleDir)
   }
 
@@ -144,11 +144,16 @@ export class DatasetFiles {
   async remove(retainFiles: boolean): Promise<void> {
     if (!retainFiles) {
       await makePrivateFolder(this.storeDir)
-      await rm(join(this.visibleDir, CURRENT_LINK_NAME), { force: true })
+      await this.removeOldLink()
       await this.hideVersionsExcept([])
     }
     // The namespace's directory stays, because another dataset may be creating its own in it.
     await rmdir(this.visibleDir).catch(() => {})
     await removeTree(this.storeDir)
+  }
+
+  /** Release 0.5.0 kept a link to the newest version. It stays until it would be wrong. */
+  private removeOldLink(): Promise<void> {
+    return unlink(join(this.visibleDir, 'current')).catch(() => {})
   }
 }

@@ -92,7 +92,7 @@ spec:
       {{- end }}
       securityContext:
         {{- include "skep.podSecurity" $ | nindent 8 }}
-      {{- range $field, $value := pick . "nodeSelector" "tolerations" "affinity" }}
+      {{- range $field, $value := pick . "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
       {{- with $value }}
       {{ $field }}:
         {{- toYaml . | nindent 8 }}
@@ -188,6 +188,9 @@ spec:
               value: /data/watch
             - name: SKEP_AGENT_PUBLISH_DIR
               value: /data/publish
+            {{- with .extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - name: peers
               containerPort: 6881
@@ -241,6 +244,9 @@ spec:
               mountPath: /etc/skep-client-key
               readOnly: true
             {{- end }}
+            {{- with .extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         {{- if $perNode }}
         - name: data
@@ -268,6 +274,9 @@ spec:
             items:
               - key: client.key
                 path: client.key
+        {{- end }}
+        {{- with .extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   {{- if not $perNode }}
   volumeClaimTemplates:

@@ -41,6 +41,8 @@ export function bufGenerateArgs(output: string): string[] {
     join(PROTO_DIR, 'buf.gen.yaml'),
     '--path',
     join(PROTO_DIR, 'skep'),
+    '--path',
+    join(PROTO_DIR, 'kubelet'),
     '-o',
     output,
   ]

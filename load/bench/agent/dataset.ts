@@ -4,7 +4,7 @@
 
 import { hash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { globSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, globSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { get } from 'node:http'
 import { join } from 'node:path'
 import { finished } from 'node:stream/promises'
@@ -118,16 +118,18 @@ async function distribute(setup: Setup, content: Buffer, variant: Variant): Prom
     'total, s': elapsed(),
     'copies from the origin': (origin.sentBytes - sentBefore) / content.length,
   }
+  const { infoHash } = cluster.getTorrent(name)!.status!
   for (const { host } of survivors) {
-    const copy = readFileSync(join(host.folder, 'datasets/ml', name, 'current/model.bin'))
+    const copy = readFileSync(join(host.folder, 'datasets/ml', name, infoHash!, 'model.bin'))
     if (hash('sha256', copy) !== hash('sha256', content))
       throw new Error(`the copy on ${host.address} differs`)
   }
   if (killsLeader) leader.restart()
   if (victim !== null) victim.program = startAgent(victim)
   await Promise.all(agents.map(waitForAgent))
-  cluster.deleteTorrent(name)
-  await until('the deletion', 60_000, async () => (await cluster.reconcile()) && !cluster.getTorrent(name))
+  cluster.remove('Torrent', name)
+  const isStored = ({ host }: Agent): boolean => existsSync(join(host.folder, `datasets/.store/ml.${name}`))
+  await until('the deletion', 60_000, async () => (await cluster.reconcile()) && !agents.some(isStored))
   return result
 }
 

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { DatasetFetchRow, DatasetRow } from '@skep/wire/agent/datasets.ts'
 import type { Torrent } from '../../api/types.ts'
-import { planDeletion, planTorrent, type TorrentPlan } from './plan.ts'
+import { planTorrent, type TorrentPlan } from './plan.ts'
 import { type AgentView, fetchIdOf, TAKEOVER_DELAY_MS } from './publisher.ts'
 import { findSourceError, originFilesOf, revisionOf } from './source.ts'
 
@@ -160,12 +160,6 @@ test('the status and the events are bounded when many nodes fail', () => {
   const { status, events } = new Reconciles(PUBLISHED).plan(0, ...agents)
   assert.deepEqual([status.failedNodes, status.failures!.length, events.length], [5000, 10, 10])
   assert.ok(JSON.stringify(status).length < 8000)
-})
-
-test('a deletion waits for the agents that respond and can delete', () => {
-  const stuck = agent('b', { state: 'removing', failure: { reason: 'StorageError', message: 'read-only' } })
-  assert.equal(planDeletion(PUBLISHED, [unavailable('a'), stuck]).isDone, true)
-  assert.equal(planDeletion(PUBLISHED, [agent('a', { state: 'removing' })]).isDone, false)
 })
 
 test('file paths come from the URLs, and unsafe or conflicting ones are rejected', () => {

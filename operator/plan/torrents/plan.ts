@@ -96,22 +96,6 @@ export function planTorrent(view: TorrentView): TorrentPlan {
   }
 }
 
-/** Returns the commands that remove a deleted Torrent, and whether every responding agent has done so. */
-export function planDeletion(
-  { spec }: Torrent,
-  agents: readonly AgentView[],
-): { readonly commands: readonly AgentCommand[]; readonly isDone: boolean } {
-  const retainFiles = spec.retention?.onDelete === 'Retain'
-  const holders = agents.filter(({ row }) => row !== null)
-  return {
-    commands: holders
-      .filter(({ row }) => row!.state !== 'removing')
-      .map(({ name }) => ({ agent: name, kind: 'remove', retainFiles })),
-    // An agent that fails to delete its files keeps trying without the resource.
-    isDone: holders.every(({ row }) => row!.state === 'removing' && row!.failure !== null),
-  }
-}
-
 const shorten = <P extends Problem>(problem: P): P => ({
   ...problem,
   message: problem.message.slice(0, MAX_MESSAGE_LENGTH),

@@ -74,7 +74,7 @@ K
 
 nodeconf() { # I
   local i=$1 D=$S/node$1
-  mkdir -p $D/cni $D/log
+  mkdir -p $D/cni $D/log $D/kubelet $D/disk
   cat >$D/containerd.toml <<K
 version = 2
 root = "$D/containerd"
@@ -136,6 +136,8 @@ node() { # I: first process of a node
   local i=$1 D=$S/node$1
   first
   mount -t tmpfs -o mode=755 run /run
+  # Nodes share all other directories. A DaemonSet needs host paths that are the same on each node, with different contents.
+  mkdir -p /var/lib/kubelet /run/disk; mount --bind $D/kubelet /var/lib/kubelet; mount --bind $D/disk /run/disk
   for c in $CONTROLLERS; do
     mkdir -p /sys/fs/cgroup/$c/$CG/node$i
     [ $c != cpuset ] || for d in $CG $CG/node$i; do for f in cpus mems; do cat /sys/fs/cgroup/cpuset/cpuset.$f >/sys/fs/cgroup/cpuset/$d/cpuset.$f; done; done
@@ -143,7 +145,7 @@ node() { # I: first process of a node
   echo 8192 >/sys/fs/cgroup/cpu/$CG/cpu.shares # otherwise all pods together get the CPU weight of one host process
   sysctl -qw net.ipv4.ip_forward=1 net.bridge.bridge-nf-call-iptables=1
   keep $D/log/containerd.log containerd -c $D/containerd.toml
-  keep $D/log/kubelet.log $BIN/kubelet --config=$D/kubelet.yaml --kubeconfig=$S/kubelet-node$i.conf --hostname-override=node$i --node-ip=$NET.1$i --root-dir=$D/kubelet --cert-dir=$D/certs
+  keep $D/log/kubelet.log $BIN/kubelet --config=$D/kubelet.yaml --kubeconfig=$S/kubelet-node$i.conf --hostname-override=node$i --node-ip=$NET.1$i --cert-dir=$D/certs
   until kubectl get node node$i >/dev/null 2>&1; do sleep .1; done # sooner, kube-proxy waits half a minute before it looks again
   keep $D/log/proxy.log $BIN/kube-proxy --config=$D/proxy.yaml
   reap

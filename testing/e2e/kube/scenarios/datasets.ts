@@ -5,16 +5,19 @@ import assert from 'node:assert/strict'
 import { createHash, hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import type { TorrentStatus } from '@skep/operator/api/types.ts'
 import { type Scenario, type ScenarioContext, scaledTimeout, waitFor } from './context.ts'
-import { deleteNamespaces, Release } from './helm.ts'
+import { deleteNamespaces, Release, waitFlags } from './helm.ts'
 import { CHART_PATH } from './lifecycle.ts'
 
 const NAMESPACE = 'skep-datasets'
-/** The nodes of the test cluster share all directories except /run. */
-const HOST_PATH = '/run/skep'
+/** Each node of the test cluster has its own /run/disk. */
+const HOST_PATH = '/run/disk/skep'
 const ORIGIN_HOST = `origin.${NAMESPACE}.svc:8080`
 const TEAM_NAMESPACE = 'skep-e2e-team'
+const PLUGIN_NAMESPACE = 'kube-system'
+const PLUGIN_LABEL = 'app.kubernetes.io/name=skep-csi'
 const [MODEL_BYTES, CONFIG_BYTES] = [8 << 20, 1000]
 
 /**
@@ -46,6 +49,9 @@ const releaseOf = (context: ScenarioContext): Release => new Release(context, 4,
 const kubectl = async (context: ScenarioContext, command: string, input = ''): Promise<string> =>
   (await releaseOf(context).kubectl(command.split(' '), input)).trim()
 
+const kubectlInTeam = (context: ScenarioContext, command: string, input = ''): Promise<string> =>
+  kubectl(context, `-n ${TEAM_NAMESPACE} ${command}`, input)
+
 const imageOf = ({ target: { images } }: ScenarioContext): string => `${images.repository}:${images.tag}`
 
 /** Returns the documented manifest of a kind, adapted to the test cluster. */
@@ -55,7 +61,6 @@ function documentedManifest(context: ScenarioContext, kind: string): string {
     .find(([, text]) => text!.includes(`kind: ${kind}\n`))![1]!
     .replaceAll('https://origin.example', `http://${ORIGIN_HOST}`)
     .replaceAll('REGISTRY/skep:VERSION', imageOf(context))
-    .replace('/var/lib/skep/datasets/skep', `${HOST_PATH}/datasets/${NAMESPACE}`)
 }
 
 async function startOrigin(context: ScenarioContext): Promise<void> {
@@ -79,8 +84,8 @@ async function startOrigin(context: ScenarioContext): Promise<void> {
   await kubectl(context, 'apply -f -', JSON.stringify({ apiVersion: 'v1', kind: 'List', items }))
 }
 
-const waitUntilReady = (context: ScenarioContext, object: string): Promise<string> =>
-  kubectl(context, `wait --for=condition=Ready ${object} --timeout=${scaledTimeout(90)}s`)
+const waitUntilReady = (context: ScenarioContext, object: string, namespace = NAMESPACE): Promise<string> =>
+  kubectl(context, `-n ${namespace} wait --for=condition=Ready ${object} --timeout=${scaledTimeout(90)}s`)
 
 const statusOf = async (
   context: ScenarioContext,
@@ -100,40 +105,78 @@ const waitForStatus = (
     return isDone(status) ? undefined : JSON.stringify(status)
   })
 
-const startReader = (context: ScenarioContext, node: string): Promise<string> =>
-  kubectl(
+/** Starts the documented pod on a node. It also mounts one file with `subPath`. */
+const startReader = (context: ScenarioContext, name: string, node: string): Promise<string> =>
+  kubectlInTeam(
     context,
     'apply -f -',
     documentedManifest(context, 'Pod')
-      .replace('name: reader', `name: reader-${node}\n  labels: {app: reader}`)
-      .replace('pool: gpu', `pool: gpu\n    kubernetes.io/hostname: ${node}`),
+      .replace('name: reader', `name: ${name}`)
+      // The test cluster would evict a pod soon after its node has lost power.
+      .replace('pool: gpu', `kubernetes.io/hostname: ${node}\n  tolerations: [{operator: Exists}]`)
+      .replace('/model}', '/model}\n        - {name: model, mountPath: /config.json, subPath: config.json}'),
   )
 
-const waitForReader = (context: ScenarioContext, node: string): Promise<void> =>
-  waitFor(`the pod on ${node} reads the model`, 90, async () => {
-    const phase = (await context.target.api.get('pods', NAMESPACE, `reader-${node}`))?.status?.phase
-    if (phase !== 'Succeeded') return `the pod is ${phase}`
-    assert.equal(await kubectl(context, `logs reader-${node} -c main`), MODEL_DIGEST)
-    context.print(`  the pod on ${node} read ${MODEL_DIGEST}`)
+/** Waits until a pod runs, and checks that it sees exactly the model and the origin's `configPath`. */
+async function assertReaderSees(context: ScenarioContext, name: string, configPath: string): Promise<void> {
+  const script = `[...fs.globSync('/model/*').sort(),'/config.json'].map((file)=>crypto.hash('sha256',fs.readFileSync(file))).join()`
+  let digests = ''
+  await waitFor(`the pod ${name} runs`, 150, async () => {
+    digests = await kubectlInTeam(context, `exec ${name} -- node -p ${script}`)
+    return undefined
+  })
+  const config = digestOf(configPath, CONFIG_BYTES)
+  assert.equal(digests, [config, MODEL_DIGEST, config].join(), name)
+  context.print(`  the pod ${name} reads the model and ${configPath}`)
+}
+
+const waitForMountEvent = (
+  context: ScenarioContext,
+  namespace: string,
+  pod: string,
+  pattern: RegExp,
+): Promise<void> =>
+  waitFor(`an event of the pod ${pod}`, 90, async () => {
+    const selector = `reason=FailedMount,involvedObject.name=${pod}`
+    const events = await kubectl(context, `get events -n ${namespace} --field-selector ${selector}`)
+    const line = events.split('\n').find((one) => pattern.test(one))
+    if (line === undefined) return events
+    context.print(`  ${pod}: ${line.slice(line.indexOf('MountVolume'))}`)
     return undefined
   })
 
-/** Evaluates a JavaScript expression in each agent's pod. */
-async function evaluateInAgents(context: ScenarioContext, expression: string): Promise<string[]> {
-  const pods = await context.target.api.list('pods', NAMESPACE, 'skep.dev/part=agent')
+/** Evaluates a JavaScript expression in each agent's pod, or in each pod that matches `label`. */
+async function evaluateInPods(
+  context: ScenarioContext,
+  expression: string,
+  namespace = NAMESPACE,
+  label = 'skep.dev/part=agent',
+): Promise<string[]> {
+  const pods = await context.target.api.list('pods', namespace, label)
   return await Promise.all(
-    pods.map(({ metadata }) => kubectl(context, `exec ${metadata.name} -c agent -- node -p ${expression}`)),
+    pods.map(({ metadata }) =>
+      kubectl(context, `exec -n ${namespace} ${metadata.name} -- node -p ${expression}`),
+    ),
   )
 }
+
+/** Waits until the names that match a glob pattern below the host path are `names` on all three nodes. */
+const waitForNames = (context: ScenarioContext, pattern: string, names: readonly unknown[]): Promise<void> =>
+  waitFor(`the nodes have [${names}] in ${pattern}`, 60, async () => {
+    const list = `fs.globSync('/data/${pattern}').map((file)=>path.basename(file)).sort().join()`
+    const found = await evaluateInPods(context, list, PLUGIN_NAMESPACE, PLUGIN_LABEL)
+    return isDeepStrictEqual(found, Array(3).fill(names.toSorted().join())) ? undefined : found.join(' | ')
+  })
 
 const printTorrents = async (context: ScenarioContext): Promise<void> =>
   context.print((await kubectl(context, 'get torrents -A')).replaceAll(/^/gm, '  '))
 
+/** Deletes both namespaces with all that they hold. No operator is needed for the Torrents. */
 async function cleanUp(context: ScenarioContext): Promise<void> {
-  for (const namespace of [NAMESPACE, TEAM_NAMESPACE])
-    await kubectl(context, `delete torrents,torrentpolicies --all -n ${namespace}`)
+  await kubectl(context, 'delete torrentpolicies --all')
   await deleteNamespaces(context, [NAMESPACE, TEAM_NAMESPACE])
-  await kubectl(context, `wait --for=delete namespace/${NAMESPACE} --timeout=${scaledTimeout(90)}s`)
+  for (const namespace of [NAMESPACE, TEAM_NAMESPACE])
+    await kubectl(context, `wait --for=delete namespace/${namespace} --timeout=${scaledTimeout(90)}s`)
 }
 
 /** Powers node3 off and deletes it from the cluster while `run` runs. It then registers as a new node. */
@@ -150,68 +193,126 @@ async function withoutThirdNode<T>(context: ScenarioContext, run: () => Promise<
   }
 }
 
-/** Follows the page from the installation to a pod that reads the files on each of two nodes. */
-async function distributeFirstVersion(context: ScenarioContext): Promise<TorrentStatus> {
-  await kubectl(context, 'label nodes node1 node2 pool=gpu --overwrite')
+const pluginReleaseOf = (context: ScenarioContext): Release => new Release(context, 4, PLUGIN_NAMESPACE)
+
+async function installAgentsAndPlugin(context: ScenarioContext): Promise<void> {
   const release = releaseOf(context)
   await release.install({ 'agents.hostPath': HOST_PATH, 'agents.internalOrigins[0]': ORIGIN_HOST })
   await kubectl(context, `label namespace ${NAMESPACE} pod-security.kubernetes.io/enforce=privileged`)
   await startOrigin(context)
   await release.upgrade('agents.mode=DaemonSet', [])
+  const { repository, tag } = context.target.images
+  // Without a CPU request, a pod gets almost no CPU time on a busy node.
+  const values = `image.repository=${repository},image.tag=${tag},hostPath=${HOST_PATH},resources.requests.cpu=100m`
+  await pluginReleaseOf(context).helm(
+    'install',
+    'skep-csi',
+    `${CHART_PATH}-csi`,
+    '--set',
+    values,
+    ...waitFlags(),
+  )
   await waitUntilReady(context, 'pod/origin')
-  // This reader starts before the files exist, so it has to wait for them.
-  await startReader(context, 'node1')
-  await kubectl(context, 'apply -f -', documentedManifest(context, 'Torrent'))
-  await waitUntilReady(context, 'torrent/model')
+}
+
+/** Applies the documented Torrent with another path of config.json, and waits until it is ready. */
+async function distribute(context: ScenarioContext, configPath: string): Promise<TorrentStatus> {
+  const manifest = documentedManifest(context, 'Torrent').replace('/config.json', configPath)
+  await kubectlInTeam(context, 'apply -f -', manifest)
+  await waitUntilReady(context, 'torrent/model', TEAM_NAMESPACE)
   await printTorrents(context)
-  await startReader(context, 'node2')
-  for (const node of ['node1', 'node2']) await waitForReader(context, node)
-  return await statusOf(context, 'model')
+  return await statusOf(context, 'model', TEAM_NAMESPACE)
+}
+
+/** Follows the page from the installation to a restricted pod that starts before its Torrent exists. */
+async function mountFirstVersion(context: ScenarioContext): Promise<void> {
+  await kubectl(context, 'label nodes node1 node2 pool=gpu --overwrite')
+  await installAgentsAndPlugin(context)
+  await kubectl(context, `create namespace ${TEAM_NAMESPACE}`)
+  await kubectl(context, `label namespace ${TEAM_NAMESPACE} pod-security.kubernetes.io/enforce=restricted`)
+  await startReader(context, 'early', 'node1')
+  await waitForMountEvent(context, TEAM_NAMESPACE, 'early', /the Torrent skep-e2e-team\/model does not exist/)
+  assert.partialDeepStrictEqual(await distribute(context, '/config.json'), {
+    readyNodes: 2,
+    originBytes: MODEL_BYTES + CONFIG_BYTES,
+  })
+  await assertReaderSees(context, 'early', '/config.json')
+  await assert.rejects(kubectlInTeam(context, `exec early -- node -e fs.mkdirSync('/model/new')`), /EROFS/)
+
+  const forged = `torrent: model, csi.storage.k8s.io/pod.namespace: ${TEAM_NAMESPACE}`
+  await kubectl(context, 'apply -f -', documentedManifest(context, 'Pod').replace('torrent: model', forged))
+  await waitForMountEvent(context, NAMESPACE, 'reader', /the Torrent skep-datasets\/model does not exist/)
+  await kubectl(context, 'delete pod reader --wait=false')
+}
+
+async function restartAgentsAndPlugins(context: ScenarioContext): Promise<void> {
+  context.print('  the agents and the plugins restart')
+  await kubectl(context, 'delete pods -l skep.dev/part=agent')
+  await kubectl(context, `delete pods -n ${PLUGIN_NAMESPACE} -l ${PLUGIN_LABEL}`)
+  for (const set of ['daemonset/skep-agents', `daemonset/skep-csi -n ${PLUGIN_NAMESPACE}`])
+    await kubectl(context, `rollout status ${set} --timeout=${scaledTimeout(90)}s`)
+}
+
+/** Restarts node3, which loses all mounts, and waits until the container of its pod has started again. */
+async function restartThirdNode(context: ScenarioContext, pod: string): Promise<void> {
+  context.print('  node3 loses power')
+  await context.target.lab!.changeNodeState('kill', 'node3')
+  await context.target.lab!.changeNodeState('start', 'node3')
+  const restarted = '--for=jsonpath={.status.containerStatuses[0].restartCount}=1'
+  await kubectlInTeam(context, `wait ${restarted} pod/${pod} --timeout=${scaledTimeout(60)}s`)
 }
 
 export const datasetScenario: Scenario = {
   name: 'dataset',
-  what: 'the documented Torrent reaches every node, a new node and a new version, and is deleted',
+  what: 'restricted pods keep their version of the documented Torrent through two updates, restarts and its deletion',
   inDefaultTier: false,
   installsOwnCluster: true,
   needsTestCluster: true,
-  minutes: 8,
+  minutes: 10,
   async run(context) {
-    const first = await withoutThirdNode(context, () => distributeFirstVersion(context))
-    assert.partialDeepStrictEqual(first, { readyNodes: 2, originBytes: MODEL_BYTES + CONFIG_BYTES })
+    await withoutThirdNode(context, () => mountFirstVersion(context))
 
     context.print('  node3 joins the cluster')
+    await startReader(context, 'joined', 'node3')
+    await waitForMountEvent(context, TEAM_NAMESPACE, 'joined', /is not assigned to node3/)
     await kubectl(context, 'label nodes node3 pool=gpu')
-    await waitForStatus(context, 'model', NAMESPACE, ({ readyNodes }) => readyNodes === 3)
-    await startReader(context, 'node3')
-    await waitForReader(context, 'node3')
+    await assertReaderSees(context, 'joined', '/config.json')
 
-    context.print('  config.json changes')
-    const manifest = documentedManifest(context, 'Torrent').replace('/config.json', '/v2/config.json')
-    await kubectl(context, 'apply -f -', manifest)
-    await waitUntilReady(context, 'torrent/model')
-    await printTorrents(context)
-    const second = await statusOf(context, 'model')
-    assert.partialDeepStrictEqual(second, { readyNodes: 3, originBytes: CONFIG_BYTES })
-    const digests = `fs.globSync('/data/datasets/*/model/current/*').sort().map((file)=>crypto.hash('sha256',fs.readFileSync(file))).join()`
-    const expected = [digestOf('/v2/config.json', CONFIG_BYTES), MODEL_DIGEST].join()
-    assert.deepEqual(await evaluateInAgents(context, digests), [expected, expected, expected])
-    assert.deepEqual((await kubectl(context, 'logs origin')).split('\n'), [
-      '/model.safetensors',
+    const second = await distribute(context, '/v2/config.json')
+    const third = await distribute(context, '/v3/config.json')
+    assert.partialDeepStrictEqual(third, { readyNodes: 3, originBytes: CONFIG_BYTES })
+    assert.deepEqual((await kubectl(context, 'logs origin')).split('\n').sort(), [
       '/config.json',
+      '/model.safetensors',
       '/v2/config.json',
+      '/v3/config.json',
     ])
-    const list = `fs.globSync('/data/datasets/*/*/*').map((file)=>path.basename(file)).sort().join()`
-    const versions = [first.infoHash, second.infoHash, 'current'].sort().join()
-    assert.deepEqual(await evaluateInAgents(context, list), [versions, versions, versions])
+    await waitForNames(context, 'datasets/*/*/*', [second.infoHash, third.infoHash])
+    await assertReaderSees(context, 'early', '/config.json')
 
-    await kubectl(context, 'delete torrent model')
-    assert.deepEqual(await evaluateInAgents(context, list), ['', '', ''])
-    context.print('  the origin sent each file once, and the deletion removed both versions from all nodes')
+    await restartAgentsAndPlugins(context)
+    await startReader(context, 'late', 'node1')
+    await assertReaderSees(context, 'late', '/v3/config.json')
+
+    context.print('  the Torrent is deleted')
+    await kubectlInTeam(context, 'delete torrent model')
+    await waitForNames(context, 'datasets/{.store,*}/*', [])
+    await restartThirdNode(context, 'joined')
+    for (const name of ['early', 'joined']) await assertReaderSees(context, name, '/config.json')
+    await assertReaderSees(context, 'late', '/v3/config.json')
+
+    await kubectl(context, `delete namespace ${TEAM_NAMESPACE} --timeout=${scaledTimeout(60)}s`)
+    await waitForNames(context, 'volumes/*', [])
+    context.print("  the workload's namespace is deleted, and no node has any files left")
+
+    // `end` deletes this Torrent together with the operator.
+    await kubectl(context, 'apply -f -', documentedManifest(context, 'Torrent'))
+    await waitForStatus(context, 'model', NAMESPACE, ({ conditions }) => conditions !== undefined)
   },
   async end(context) {
     await kubectl(context, 'label nodes --all pool-')
     await cleanUp(context)
+    await pluginReleaseOf(context).helm('uninstall', 'skep-csi', '--ignore-not-found')
   },
 }
 
@@ -282,8 +383,8 @@ export const datasetFaultsScenario: Scenario = {
     await kubectl(context, `delete pod ${publisher!.name}`)
     await waitForStatus(context, 'private', TEAM_NAMESPACE, ({ readyNodes }) => readyNodes === 2)
     await printTorrents(context)
-    const sizes = `fs.globSync('/data/datasets/*/*/current/*').map((file)=>fs.statSync(file).size).join()`
-    assert.deepEqual(await evaluateInAgents(context, sizes), [String(MODEL_BYTES), String(MODEL_BYTES)])
+    const sizes = `fs.globSync('/data/datasets/*/*/*/*').map((file)=>fs.statSync(file).size).join()`
+    assert.deepEqual(await evaluateInPods(context, sizes), [String(MODEL_BYTES), String(MODEL_BYTES)])
     const listed = await kubectl(context, `exec ${publisher!.name} -- node skep.ts agent list`)
     assert.match(listed, /skep-e2e-team\.private/)
   },

@@ -1,0 +1,50 @@
+// The decisions of the CSI node plugin: which Torrent a volume names, and why its pod has to wait.
+
+import { datasetNameSchema } from '@skep/wire/agent/datasets.ts'
+import * as v from 'valibot'
+import type { Torrent } from '../../api/types.ts'
+import type { Problem } from './plan.ts'
+
+/** The kubelet sets the attributes with this prefix, and overwrites those of the pod's author. */
+const POD_INFO_PREFIX = 'csi.storage.k8s.io/'
+
+export type TorrentName = { readonly namespace: string; readonly name: string }
+
+/** Returns `POD-UID_VOLUME-NAME` for the path at which the kubelet wants a volume. Throws for other paths. */
+export function volumeNameOf(targetPath: string): string {
+  const match = /\/pods\/([\w-]+)\/volumes\/kubernetes\.io~csi\/([\w-]+)\/mount$/.exec(targetPath)
+  if (match === null) throw new Error(`${targetPath} is not the path of a pod's inline volume`)
+  return `${match[1]}_${match[2]}`
+}
+
+/** Returns the Torrent that a volume names, which is always in the pod's namespace, or else an error text. */
+export function torrentNameOf(
+  attributes: Readonly<Record<string, string>>,
+  isReadOnly: boolean,
+): TorrentName | string {
+  const { torrent: name = '', [`${POD_INFO_PREFIX}pod.namespace`]: namespace = '', ...others } = attributes
+  const unknown = Object.keys(others).find((key) => !key.startsWith(POD_INFO_PREFIX))
+  // A container runtime may make a mount writable again unless the kubelet asks it not to.
+  if (!isReadOnly) return 'the volume needs csi.readOnly: true'
+  if (unknown !== undefined) return `volumeAttributes.${unknown} is unknown; the only attribute is torrent`
+  return v.is(datasetNameSchema, `${namespace}/${name}`)
+    ? { namespace, name }
+    : "volumeAttributes.torrent must be the name of a Torrent in the pod's namespace"
+}
+
+/**
+ * Returns why a node lacks the published version of a Torrent. The message continues "the Torrent NAME".
+ * `isAssigned` is true if the node's agent has a directory for the Torrent.
+ */
+export function explainWait(torrent: Torrent | null, node: string, isAssigned: boolean): Problem {
+  if (torrent === null) return { reason: 'NotFound', message: 'does not exist' }
+  const { infoHash, progress = '0%', failures, conditions } = torrent.status ?? {}
+  if (infoHash !== undefined && !isAssigned)
+    return {
+      reason: 'NotAssigned',
+      message: `is not assigned to ${node}; check its spec.nodeSelector, and that an agent of a DaemonSet runs there with the plugin's hostPath`,
+    }
+  const { reason, message } = failures?.find((failure) => failure.node === node) ??
+    conditions?.[0] ?? { reason: 'Pending', message: 'no operator has reconciled it' }
+  return { reason, message: `is not complete on ${node} (${reason}, ${progress}): ${message}` }
+}
