@@ -22,6 +22,7 @@ import {
   statSync,
 } from 'node:fs'
 import { join, relative } from 'node:path'
+import { ExitError } from '@skep/runtime/command.ts'
 import { mountReadOnly, unmount } from './mount.ts'
 
 /** Holds a volume while it is being created or deleted. */
@@ -35,7 +36,7 @@ export function enterVolumesDir(hostPath: string): void {
   mkdirSync(path, { recursive: true, mode: 0o700 })
   process.chdir(path)
   if (process.cwd() !== path || statSync('.').uid !== process.getuid!())
-    throw new Error(`${path} must be a directory that belongs to the plugin's user; remove it`)
+    throw new ExitError(`${path} must be a directory that belongs to the plugin's user; remove it`)
   // A pod may run as any user.
   process.umask(0o022)
 }

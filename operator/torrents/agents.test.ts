@@ -1,4 +1,5 @@
-// Tests which operator manages the agents of a cluster, and how it handles pods that only pose as agents.
+// Tests which operator manages the agents of a cluster, how it handles pods that only pose as agents, and
+// that Torrents have no finalizer.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -63,4 +64,12 @@ test("an error about the agents' token is reported once", async () => {
   assert.deepEqual(errors, [
     'Secret/ml/skep-agents-token: the Secret skep-agents-token has no entry token; delete it, and the operator creates a new one',
   ])
+})
+
+test('the operator removes the finalizer of release 0.5.0, and adds none', async () => {
+  const cluster = new InMemoryCluster()
+  cluster.putTorrent('model', { source: { urls: ['https://origin.example/model'] } })
+  Object.assign(cluster.getTorrent('model')!.metadata, { finalizers: ['skep.dev/torrent', 'other'] })
+  for (const _ of ['removal', 'next reconcile']) await cluster.reconcile()
+  assert.deepEqual(cluster.getTorrent('model')!.metadata.finalizers, ['other'])
 })

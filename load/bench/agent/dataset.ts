@@ -19,10 +19,15 @@ import type { TorrentStatus } from '../../../operator/api/types.ts'
 import { AGENTS_TOKEN, InMemoryCluster } from '../../../operator/torrents/in-memory-api.case.ts'
 import type { Sample } from '../report.ts'
 import type { Bench, Checkout, Scenario } from '../runner.ts'
-import { addHost, type Host } from './wan/internet.ts'
+import { addBridgedHost, addHost, type Host } from './wan/internet.ts'
 
 const CONTROL_PORT = 5550
 const FIRST_SEEDER_LABELS = { seeder: 'first' }
+
+/** The default number of agents, size of the file and rate of each link. */
+type Network = { readonly agents: number; readonly megabytes: number; readonly megabits: number }
+const SLOW: Network = { agents: 16, megabytes: 20, megabits: 4 }
+const FAST: Network = { agents: 4, megabytes: 1000, megabits: 400 }
 
 type Variant = {
   /**
@@ -139,34 +144,32 @@ const hasFetched = ([publisher]: readonly Agent[], name: string, sizeBytes: numb
     (path) => statSync(path, { throwIfNoEntry: false })?.size === sizeBytes,
   )
 
-async function addHosts(
-  bench: Bench,
-  count: number,
-  megabits = bench.parameter('megabits', 4),
-): Promise<Host[]> {
+async function addHosts(bench: Bench, network: Network, count: number, megabits: number): Promise<Host[]> {
+  const { folder } = bench.suite
+  const link = { upMegabits: megabits, downMegabits: megabits, delayMs: 0.5 }
   const hosts: Host[] = []
   while (hosts.length < count)
     hosts.push(
-      await addHost(
-        bench.suite.folder,
-        { upMegabits: megabits, downMegabits: megabits, delayMs: 0.5 },
-        bench,
-      ),
+      await (network === FAST ? addBridgedHost(folder, megabits, bench) : addHost(folder, link, bench)),
     )
   return hosts
 }
 
-async function addOriginAndNodes(bench: Bench) {
-  const [host, ...nodes] = await addHosts(bench, 1 + bench.parameter('agents', 16, 4))
+async function addOriginAndNodes(bench: Bench, network: Network) {
+  const [count, megabits] = [
+    bench.parameter('agents', network.agents, 4),
+    bench.parameter('megabits', network.megabits),
+  ]
+  const [host, ...nodes] = await addHosts(bench, network, 1 + count, megabits)
   const origin = await host!.inside(() => Origin.start(host!.address))
   bench.defer(() => origin.close())
-  return { origin, nodes, content: randomBytes(bench.parameter('megabytes', 20, 3) * 1e6) }
+  return { origin, nodes, content: randomBytes(bench.parameter('megabytes', network.megabytes, 3) * 1e6) }
 }
 
 /** Starts the trackers and agents of a checkout. The reconciler is always this checkout's. */
-async function deploy(bench: Bench, checkout: Checkout) {
-  const [operatorHost, ...trackers] = await addHosts(bench, 4, 1000)
-  const { origin, nodes, content } = await addOriginAndNodes(bench)
+async function deploy(bench: Bench, checkout: Checkout, network: Network) {
+  const [operatorHost, ...trackers] = await addHosts(bench, network, 4, 1000)
+  const { origin, nodes, content } = await addOriginAndNodes(bench, network)
   const replicaHosts = trackers.map(({ address, enter }) => ({
     name: address,
     address4: address,
@@ -192,7 +195,7 @@ async function deploy(bench: Bench, checkout: Checkout) {
 }
 
 async function measureHttp(bench: Bench): Promise<Sample> {
-  const { origin, nodes, content } = await addOriginAndNodes(bench)
+  const { origin, nodes, content } = await addOriginAndNodes(bench, SLOW)
   const url = origin.serve('/model.bin', content)
   const startMs = performance.now()
   const downloads: Promise<void>[] = []
@@ -206,18 +209,19 @@ async function measureHttp(bench: Bench): Promise<Sample> {
   return { 'total, s': (performance.now() - startMs) / 1000 }
 }
 
-const scenario = (name: string, description: string, variant: Variant): Scenario => ({
+const scenario = (name: string, description: string, variant: Variant, network = SLOW): Scenario => ({
   name: `dataset/${name}`,
   description,
   rounds: 1,
   async run(bench) {
-    const deployments = await bench.map(bench.checkouts, (checkout) => deploy(bench, checkout))
+    const deployments = await bench.map(bench.checkouts, (checkout) => deploy(bench, checkout, network))
     await bench.compare('distribution', deployments, ({ measure }) => measure(variant))
   },
 })
 
 export const DATASET_SCENARIOS: readonly Scenario[] = [
   scenario('no-fault', 'A Torrent resource of 20 MB reaches 16 agents at 4 Mbit/s', {}),
+  scenario('fast-links', 'A Torrent resource of 1 GB reaches 4 agents at 400 Mbit/s', {}, FAST),
   scenario('leader-killed', "The tracker's leader is killed as the agents begin to announce", {
     killsLeader: true,
   }),

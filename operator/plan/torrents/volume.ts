@@ -39,12 +39,13 @@ export function torrentNameOf(
 export function explainWait(torrent: Torrent | null, node: string, isAssigned: boolean): Problem {
   if (torrent === null) return { reason: 'NotFound', message: 'does not exist' }
   const { infoHash, progress = '0%', failures, conditions } = torrent.status ?? {}
-  if (infoHash !== undefined && !isAssigned)
+  const failure = failures?.find((other) => other.node === node)
+  if (infoHash !== undefined && !isAssigned && failure === undefined)
     return {
       reason: 'NotAssigned',
       message: `is not assigned to ${node}; check its spec.nodeSelector, and that an agent of a DaemonSet runs there with the plugin's hostPath`,
     }
-  const { reason, message } = failures?.find((failure) => failure.node === node) ??
+  const { reason, message } = failure ??
     conditions?.[0] ?? { reason: 'Pending', message: 'no operator has reconciled it' }
   return { reason, message: `is not complete on ${node} (${reason}, ${progress}): ${message}` }
 }

@@ -48,6 +48,16 @@ let internet: Internet | undefined
 export const addHost = (folder: string, options: HostOptions, cleanup: AsyncDisposableStack): Promise<Host> =>
   (internet ??= new Internet()).addHost(folder, options, cleanup)
 
+/**
+ * Adds a host to a bridge, which has no route to the Internet. The kernel limits its link to `megabits` in
+ * each direction. That adds no delay, but reaches rates for which the forwarder is too slow.
+ */
+export const addBridgedHost = (
+  folder: string,
+  megabits: number,
+  cleanup: AsyncDisposableStack,
+): Promise<Host> => (internet ??= new Internet()).addBridgedHost(folder, megabits, cleanup)
+
 class Internet {
   private readonly forwarder = new Worker(new URL('forwarder.ts', import.meta.url), {
     trackUnmanagedFds: false,
@@ -56,6 +66,7 @@ class Internet {
   /** The last call of `inside`. They run one at a time, because each moves the main thread. */
   private lastVisit: Promise<unknown> = Promise.resolve()
   private hostCount = 0
+  private bridge: Namespace | undefined
 
   async addHost(parent: string, options: HostOptions, cleanup: AsyncDisposableStack): Promise<Host> {
     const number = ++this.hostCount
@@ -102,6 +113,33 @@ class Internet {
       cleanup.defer(() => daemon.stop())
     }
     return { address, folder, enter: home.enter, inside: home.inside }
+  }
+
+  async addBridgedHost(parent: string, megabits: number, cleanup: AsyncDisposableStack): Promise<Host> {
+    if (this.bridge === undefined) {
+      this.bridge = await this.addNamespace(cleanup)
+      cleanup.defer(() => void (this.bridge = undefined))
+      await this.bridge.configure('link add hub up type bridge')
+    }
+    const number = ++this.hostCount
+    const [address, folder] = [`12.0.${number >> 7}.${1 + (number & 127)}`, join(parent, `host-${number}`)]
+    mkdirSync(join(folder, 'files'), { recursive: true })
+    const host = await this.addNamespace(cleanup)
+    await this.bridge.configure(
+      `link add port${number} up master hub type veth peer name eth0 netns ${host.pid}`,
+    )
+    await host.configure(
+      'link set eth0 up',
+      `addr add ${address}/32 dev eth0`,
+      `route add default dev eth0 ${CONGESTION_CONTROL}`,
+    )
+    const ends = { eth0: host, [`port${number}`]: this.bridge }
+    for (const [device, { enter }] of Object.entries(ends)) {
+      const limit = `tc qdisc add dev ${device} root tbf rate ${megabits}mbit burst 256k latency 20ms`
+      const { code, err } = await runProgram([...enter, ...limit.split(' ')])
+      if (code !== 0) throw new Error(`${limit}: ${err}`)
+    }
+    return { address, folder, enter: host.enter, inside: host.inside }
   }
 
   private async addNamespace(cleanup: AsyncDisposableStack): Promise<Namespace> {

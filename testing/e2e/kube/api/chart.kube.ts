@@ -10,6 +10,7 @@ import { promisify } from 'node:util'
 import { requireKubeTools } from '@skep/testing/tools/kube.ts'
 import {
   CHART_DIR,
+  CSI_CHART_DIR,
   findOutdatedFiles,
   OPERATOR_CHART_DIR,
   RENDERED_FOLDERS,
@@ -352,6 +353,32 @@ describe('Helm chart', () => {
       },
     )
     assert.doesNotMatch(JSON.stringify(findOnlyManifest(all, 'ClusterRole', 'ns-skep-edit')), /"torrents"/)
+  })
+
+  test('agents get extra volumes, environment variables and a priority class', async () => {
+    const agents = {
+      mode: 'DaemonSet',
+      priorityClassName: 'high',
+      extraEnv: [{ name: 'HTTPS_PROXY', value: 'http://proxy:3128' }],
+      extraVolumes: [{ name: 'extra', configMap: { name: 'ca' } }],
+      extraVolumeMounts: [{ name: 'extra', mountPath: '/etc/extra' }],
+    }
+    const all = await renderManifests('--set-json', `agents=${JSON.stringify(agents)}`)
+    assert.partialDeepStrictEqual(valueAtPath(findOnlyManifest(all, 'DaemonSet'), 'spec.template.spec'), {
+      priorityClassName: 'high',
+      containers: [{ env: agents.extraEnv, volumeMounts: agents.extraVolumeMounts }],
+      volumes: agents.extraVolumes,
+    })
+  })
+
+  test('the CSI plugin has one container, no ports, and may only get Torrents', async () => {
+    const all = parseYamlDocuments(await renderChart(helm3, CSI_CHART_DIR, IMAGE_FLAGS))
+    assert.deepEqual(findOnlyManifest(all, 'ClusterRole').rules, [
+      { apiGroups: ['skep.dev'], resources: ['torrents'], verbs: ['get'] },
+    ])
+    const pod = valueAtPath(findOnlyManifest(all, 'DaemonSet'), 'spec.template.spec')
+    assert.equal(valueAtPath(pod, 'containers.length'), 1)
+    assert.doesNotMatch(JSON.stringify(pod), /"(ports|initContainers|host(Network|PID|IPC))"/)
   })
 
   test('every RBAC rule is documented in docs/kubernetes/rbac.md', () => {

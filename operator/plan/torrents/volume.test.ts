@@ -1,0 +1,51 @@
+// Tests the decisions of the CSI node plugin.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import type { Torrent, TorrentStatus } from '../../api/types.ts'
+import { explainWait, torrentNameOf, volumeNameOf } from './volume.ts'
+
+const POD_INFO = { 'csi.storage.k8s.io/pod.namespace': 'ml', 'csi.storage.k8s.io/pod.name': 'reader' }
+
+test("a volume must be read-only and name one Torrent of the pod's namespace", () => {
+  const attributes = { ...POD_INFO, torrent: 'model.v2' }
+  assert.deepEqual(torrentNameOf(attributes, true), { namespace: 'ml', name: 'model.v2' })
+  assert.match(String(torrentNameOf(attributes, false)), /readOnly: true/)
+  assert.match(String(torrentNameOf({ ...attributes, namespace: 'other' }, true)), /namespace is unknown/)
+  for (const invalid of [POD_INFO, { torrent: 'model' }, { ...POD_INFO, torrent: 'other/model' }])
+    assert.match(String(torrentNameOf(invalid, true)), /must be the name of a Torrent/)
+})
+
+test("no name leaves the directory of the pod's namespace", () => {
+  const names = fc.string({ unit: fc.constantFrom('.', '/', 'a', '\n', '%2f'), maxLength: 5 })
+  fc.assert(
+    fc.property(names, (torrent) => {
+      const found = torrentNameOf({ ...POD_INFO, torrent }, true)
+      return typeof found === 'string' || /^a[a.]*$/.test(found.name)
+    }),
+  )
+})
+
+test('a volume is named after its pod and its name in the pod', () => {
+  assert.equal(
+    volumeNameOf('/var/lib/kubelet/pods/1f-2e/volumes/kubernetes.io~csi/my-data/mount'),
+    '1f-2e_my-data',
+  )
+  for (const path of ['/etc', '/var/lib/kubelet/pods/../volumes/kubernetes.io~csi/data/mount'])
+    assert.throws(() => volumeNameOf(path), /is not the path of a pod's inline volume/)
+})
+
+test("a waiting pod learns its own node's failure, or else the state of the Torrent", () => {
+  const explain = (status: object, isAssigned = true): string =>
+    explainWait({ status: status as TorrentStatus } as Torrent, 'a', isAssigned).message
+  const status = { progress: '42%', conditions: [{ reason: 'Fetching', message: 'b is fetching' }] }
+  const failure = { reason: 'DiskFull', message: 'no space' }
+  assert.match(explain({}, false), /no operator has reconciled it/)
+  assert.equal(explain(status, false), 'is not complete on a (Fetching, 42%): b is fetching')
+  assert.match(explain({ ...status, failures: [{ node: 'b', ...failure }] }), /b is fetching/)
+  assert.match(explain({ ...status, failures: [{ node: 'a', ...failure }] }), /DiskFull.*no space/)
+  assert.match(explain({ ...status, infoHash: 'x' }, false), /is not assigned to a/)
+  const unavailable = { node: 'a', reason: 'AgentUnavailable', message: 'the pod is Pending' }
+  assert.match(explain({ ...status, infoHash: 'x', failures: [unavailable] }, false), /AgentUnavailable/)
+})
