@@ -31,7 +31,7 @@ import {
   type WatchedProcess,
 } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
-import { until } from '@skep/testing/harness/wait.ts'
+import { until, withTimeout } from '@skep/testing/harness/wait.ts'
 import { Node } from '@skep/wire/proto/gen/kubelet/csi_pb.js'
 import { Registration } from '@skep/wire/proto/gen/kubelet/registration_pb.js'
 import type { TorrentStatus } from '../api/types.ts'
@@ -183,7 +183,7 @@ describe('the CSI plugin', { skip: !canCreateNamespaces() && 'root: needed to mo
     await unpublish('a')
     await killPlugin()
     plugin = spawnPlugin()
-    assert.match(await plugin.exited, /must be a directory that belongs to/)
+    assert.match(await withTimeout('the exit', 60_000, plugin.exited), /must be a directory that belongs to/)
     assert.deepEqual(readdirSync(other), names)
   })
 })

@@ -224,7 +224,7 @@ async function distribute(context: ScenarioContext, configPath: string): Promise
   return await statusOf(context, 'model', TEAM_NAMESPACE)
 }
 
-/** Follows the page from the installation to a restricted pod that starts before its Torrent exists. */
+/** Follows the guide from the installation to a restricted pod that starts before its Torrent exists. */
 async function mountFirstVersion(context: ScenarioContext): Promise<void> {
   await kubectl(context, 'label nodes node1 node2 pool=gpu --overwrite')
   await installAgentsAndPlugin(context)
