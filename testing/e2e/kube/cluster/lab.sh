@@ -137,7 +137,7 @@ node() { # I: first process of a node
   first
   mount -t tmpfs -o mode=755 run /run
   # Nodes share all other directories. A DaemonSet needs host paths that are the same on each node, with different contents.
-  mkdir -p /var/lib/kubelet /run/disk; mount --bind $D/kubelet /var/lib/kubelet; mount --bind $D/disk /run/disk
+  mkdir -p /var/lib/kubelet /run/disk; mount --bind --make-shared $D/kubelet /var/lib/kubelet; mount --bind $D/disk /run/disk
   for c in $CONTROLLERS; do
     mkdir -p /sys/fs/cgroup/$c/$CG/node$i
     [ $c != cpuset ] || for d in $CG $CG/node$i; do for f in cpus mems; do cat /sys/fs/cgroup/cpuset/cpuset.$f >/sys/fs/cgroup/cpuset/$d/cpuset.$f; done; done
