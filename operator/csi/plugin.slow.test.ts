@@ -16,6 +16,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { createServer } from 'node:http'
+import { connect as connectHttp2 } from 'node:http2'
 import { type AddressInfo, connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -124,6 +125,18 @@ describe('the CSI plugin', { skip: !canCreateNamespaces() && 'root: needed to mo
     await node.ended
     apiServer.close()
     rmSync(folder, { recursive: true })
+  })
+
+  test('responds if the authority of a request is not a host name, as from the kubelet', async (t) => {
+    const session = connectHttp2('http://localhost', { createConnection: () => connect(socketPath) })
+    t.after(() => session.destroy())
+    const request = session.request({
+      ':method': 'POST',
+      ':path': '/pluginregistration.Registration/GetInfo',
+      ':authority': encodeURIComponent(socketPath),
+      'content-type': 'application/json',
+    })
+    assert.match((await request.end('{}').toArray()).join(''), /CSIPlugin/)
   })
 
   test('reports each new reason at once, and otherwise waits for the published version', async () => {

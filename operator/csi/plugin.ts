@@ -67,7 +67,11 @@ export async function csiPluginCommand(args: string[]): Promise<number> {
   setInterval(deleteOrphans, ORPHAN_CHECK_INTERVAL_MS)
   const socketPath = join(kubeletDir, 'plugins_registry', `${API_GROUP}.sock`)
   rmSync(socketPath, { force: true })
-  const server = createServer(handler).listen(socketPath)
+  const server = createServer((request, response) => {
+    // The kubelet names the socket here, but Connect needs a host name.
+    request.headers[':authority'] = 'localhost'
+    handler(request, response)
+  }).listen(socketPath)
   await once(server, 'listening')
   await catchSignals().first
   // This removes the socket. The mounts stay.
