@@ -94,5 +94,7 @@ export const parseBearerToken = (authorization: string | undefined): string | nu
 /** Returns the host name of a Host header without port or brackets, or null if it is malformed. */
 function hostNameOfHeader(host: string | undefined): string | null {
   const match = /^(?:\[([0-9a-f:.]+)\]|([^:/\s[\]]+))(?::\d{1,5})?$/i.exec(host ?? '')
-  return match === null ? null : (match[1] ?? match[2]!).toLowerCase().replace(/\.$/, '')
+  // Connect builds a URL from the header.
+  if (match === null || !URL.canParse(`http://${host}`)) return null
+  return (match[1] ?? match[2]!).toLowerCase().replace(/\.$/, '')
 }

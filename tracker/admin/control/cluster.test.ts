@@ -239,6 +239,7 @@ test('only IP addresses, localhost and configured names are allowed as Host', ()
     'xr0.example',
     'localhost.evil.example',
     '127.0.0.1.evil.example',
+    'localhost:65536',
     'a b',
     'r0:x',
   ])
