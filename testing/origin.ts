@@ -43,10 +43,10 @@ export class Origin {
     const bytes = this.files.get(request.url!.split('?')[0]!)
     if (bytes === undefined) return void response.writeHead(404).end()
     const etag = entityTagOf(bytes)
-    const { range = '', 'if-range': validator = etag, 'if-none-match': known } = request.headers
-    if (known === etag) return void response.writeHead(304).end()
+    const { range = '', 'if-range': validator = etag } = request.headers
     const [, from, to] = (validator === etag && /^bytes=(\d+)-(\d*)$/.exec(range)) || []
     const [start, end] = [Number(from ?? 0), to ? Number(to) + 1 : bytes.length]
+    if (from !== undefined && start >= bytes.length) return void response.writeHead(416).end()
     response.writeHead(from === undefined ? 200 : 206, {
       etag,
       'content-length': end - start,
@@ -58,3 +58,39 @@ export class Origin {
 }
 
 export const entityTagOf = (bytes: Buffer): string => `"${hash('sha1', bytes)}"`
+
+export const HUB_COMMIT = 'c0ffee'.padEnd(40, '0')
+
+/**
+ * Makes `hub` serve a model like a Hugging Face Hub, and returns the endpoint. The listing has pages of four
+ * files. A file that ends in `.bin` is a Git LFS object, for which the Hub redirects to `storage`.
+ */
+export function serveHubRepository(
+  hub: Origin,
+  storage: Origin,
+  name: string,
+  files: Record<string, Buffer>,
+): string {
+  const endpoint = `http://${hub.hostPort}`
+  const redirects = new Map<string, string>()
+  const entries = Object.entries(files).map(([path, bytes]) => {
+    const url = `/${name}/resolve/${HUB_COMMIT}/${path.split('/').map(encodeURIComponent).join('/')}`
+    const oid = hash('sha1', Buffer.concat([Buffer.from(`blob ${bytes.length}\0`), bytes]))
+    const entry = { type: 'file', path, size: bytes.length, oid }
+    if (!path.endsWith('.bin')) return hub.serve(url, bytes) && entry
+    const lfs = { oid: hash('sha256', bytes), size: bytes.length }
+    redirects.set(url, storage.serve(`/${lfs.oid}`, bytes))
+    return { ...entry, oid: hash('sha1', 'the pointer'), lfs }
+  })
+  for (const revision of ['main', HUB_COMMIT])
+    hub.serve(`/api/models/${name}/revision/${revision}`, Buffer.from(JSON.stringify({ sha: HUB_COMMIT })))
+  hub.intercept = (request, response) => {
+    const { pathname, searchParams } = new URL(request.url!, endpoint)
+    if (redirects.has(pathname)) return !!response.writeHead(302, { location: redirects.get(pathname) }).end()
+    if (pathname !== `/api/models/${name}/tree/${HUB_COMMIT}`) return false
+    const end = Number(searchParams.get('cursor')) + 4
+    if (end < entries.length) response.setHeader('link', `<${endpoint}${pathname}?cursor=${end}>; rel="next"`)
+    return !!response.end(JSON.stringify(entries.slice(end - 4, end)))
+  }
+  return endpoint
+}

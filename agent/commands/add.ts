@@ -13,6 +13,7 @@ import { parseBytes } from '@skep/runtime/options/values.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { AddResult, CommandInput, ExportResult, PublishResult } from '@skep/wire/agent/control.ts'
+import { isOriginUrl, originOptionsFrom } from '@skep/wire/agent/origin.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { formatCount } from '@skep/wire/format.ts'
@@ -61,11 +62,12 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly AgentSubcommand[] = [
   },
   {
     name: 'publish',
-    summary: 'Create a torrent from a file, directory or URL, and seed it.',
+    summary: 'Create a torrent from a file, directory, URL or repository, and seed it.',
     args: [
       [
         '<path|url>',
-        "file or directory on the agent's machine, in --download-dir or a --share-dir; or an HTTP(S) URL",
+        "file or directory on the agent's machine, in --download-dir or a --share-dir; an HTTP(S) URL; " +
+          'hf://OWNER/REPO[@REVISION]; or s3://BUCKET/PREFIX',
       ],
     ],
     options: [
@@ -75,6 +77,8 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly AgentSubcommand[] = [
       ['--format <format>', 'v1 (default), v2 or hybrid. Transmission 3, aria2 and rtorrent need v1.'],
       ['--comment <text>', 'Comment to store in the .torrent file.'],
       ['--piece-length <size>', 'Piece size, such as 1MiB. Default: automatic.'],
+      ['--include <pattern...>', 'Take only these files of a repository. * matches any text, including /.'],
+      ['--exclude <pattern...>', 'Leave out these files of a repository.'],
       ['--sha256 <digest>', 'Expected SHA-256 digest of the URL.'],
       [
         '--authorization-file <file>',
@@ -84,7 +88,8 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly AgentSubcommand[] = [
     ],
     extraHelpText:
       'The agent downloads a URL to its --download-dir. The URL becomes a web seed of the torrent, unless it\n' +
-      'has a query or needs credentials.',
+      'has a query or needs credentials. For a repository, this command reads HF_TOKEN and HF_ENDPOINT, or\n' +
+      'AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION and AWS_ENDPOINT_URL.',
     run: runPublishCommand,
   },
   {
@@ -231,8 +236,9 @@ async function sendAddRequest(
 
 async function runPublishCommand(context: CommandContext, path = ''): Promise<void> {
   const { client, json, printToStderr, options, printResult } = context
-  const { name, tracker, format, comment, pieceLength, sha256, authorizationFile } = options
-  const isUrl = /^https?:\/\//i.test(path)
+  const { name, tracker, format, comment, pieceLength, sha256, authorizationFile, include, exclude } = options
+  const isUrl = isOriginUrl(path)
+  const origin = /^(hf|s3):/.test(path) ? originOptionsFrom(path, (name) => process.env[name]) : {}
   const authorization =
     authorizationFile === undefined
       ? undefined
@@ -247,7 +253,10 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<vo
       command: 'publish',
       path: isUrl ? path : resolvePathForAgent(context, path),
       sha256: sha256?.toLowerCase(),
-      authorization: authorization?.trim(),
+      ...origin,
+      authorization: authorization?.trim() ?? origin.authorization,
+      include,
+      exclude,
       private: options.private === true,
       name,
       trackers: tracker,
@@ -268,6 +277,7 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<vo
     },
   )
   reportOmittedPasskeyFields(context, published)
+  if (!json && published.commit) printToStderr(`The files are those of the commit ${published.commit}.`)
   if (!json) printToStderr(formatPublishReport(published).join('\n'))
   printResult(published, `${published.infoHash}\n${published.magnet}\n${published.torrent}`)
 }

@@ -162,8 +162,8 @@ export function newAddressPolicy(
     if (!isAllowlisted(hostPort) && network.isBlocked(address)) return 'is on the blocklist'
     if (customRule !== undefined) return customRule(address, hostPort)
     if (scope === 'global') return null
-    if (bytes === null || scope === 'never') return 'is not a valid unicast address'
-    if (isAllowlisted(hostPort)) return null
+    if (bytes !== null && isAllowlisted(hostPort)) return null
+    if (scope === 'never') return 'is not a valid unicast address'
     if (scope === 'private' && isOnOwnNetwork(address, networks())) return null
     return `is a ${scope} address; allow it with ${agentOptionName('tracker')}`
   }

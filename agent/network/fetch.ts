@@ -13,9 +13,12 @@ import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { decode } from '@skep/wire/bittorrent/bencode.ts'
 import { REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
 import { type AddressPolicy, type HostPort, hostPortOf } from './address-policy.ts'
+import type { HttpsProxy } from './https-proxy.ts'
 
 /** If one IP address of a host has not responded after this long, the next is tried in parallel. */
 const NEXT_ADDRESS_DELAY_MS = 1500
+/** An address that a policy allows only for a host that the user has named. */
+const INTERNAL_ADDRESS = '169.254.0.1'
 const MAX_REDIRECTS = 5
 const REDIRECT_STATUSES = new Set([301, 302, 303, 307, 308])
 
@@ -33,6 +36,11 @@ export type FetchLimits = {
   readonly signal?: AbortSignal
   /** Keep-alive agents from `Network.createHttpAgents`. Without them, each request opens a connection. */
   readonly httpAgents?: Readonly<Record<string, Agent>>
+  /**
+   * The proxy is asked for the checked address, because a name could resolve to an internal address there. It
+   * gets the name only if the policy allows internal addresses for that name.
+   */
+  readonly httpsProxy?: HttpsProxy
 }
 
 export type FetchResult =
@@ -120,7 +128,11 @@ export async function openFollowingRedirects(
       throw new FetchError('not an http:// or https:// URL')
     const hostPort = hostPortOf(url.href)
     if (hostPort === null) throw new FetchError('the URL has no valid host and port')
-    const resolved = await limits.addressPolicy.resolveAllowedAddresses(hostPort)
+    const resolved =
+      limits.httpsProxy?.covers(url) &&
+      limits.addressPolicy.rejectionReason(INTERNAL_ADDRESS, hostPort) === null
+        ? ({ ok: true, addresses: [hostPort.host] } as const)
+        : await limits.addressPolicy.resolveAllowedAddresses(hostPort)
     if (!resolved.ok) throw new FetchError(resolved.reason)
     const { family } = limits
     const addresses = resolved.addresses.filter(
@@ -137,7 +149,8 @@ export async function openFollowingRedirects(
     const { statusCode = 0, headers } = response
     if (!REDIRECT_STATUSES.has(statusCode) || headers.location === undefined)
       return { response, serverAddress }
-    response.destroy()
+    if (response.complete) response.resume()
+    else response.destroy()
     if (/^magnet:/i.test(headers.location)) {
       const failed = new FetchError(`${hostPort.host} redirects to a magnet link`)
       // Node decodes headers as Latin-1, but servers send unescaped names in UTF-8.
@@ -211,7 +224,7 @@ async function sendRequest(
       signal: limits.signal,
       ...(url.username === '' ? {} : { auth: decodeURIComponent(`${url.username}:${url.password}`) }),
       ...(secure && isHostName ? { servername: hostPort.host } : {}),
-      agent: agents[url.protocol],
+      agent: limits.httpsProxy?.covers(url) ? limits.httpsProxy.agent : agents[url.protocol],
       // Other clients accept sloppy headers, such as lines that end without CR. Nothing is forwarded from
       // here, so request smuggling, which the strict parser prevents, does not apply.
       insecureHTTPParser: true,

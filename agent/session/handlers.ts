@@ -11,9 +11,9 @@ import type {
   Settings,
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
+import { isOriginUrl } from '@skep/wire/agent/origin.ts'
 import { shareableUrl, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { TransferTotals } from '../engine/peer-manager.ts'
-import { newAddressPolicy } from '../network/address-policy.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import { createTorrent } from './create/create.ts'
@@ -22,7 +22,6 @@ import { importTorrent } from './import.ts'
 import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
 import { tiersByAnnounceUrl } from './policy/tracker-edits.ts'
 import { publishPath } from './publish.ts'
-import { downloadForPublishing } from './publish-url.ts'
 import type { Session } from './session.ts'
 import { resolveTorrentSource } from './sources.ts'
 import { CommandError } from './state/command-error.ts'
@@ -226,31 +225,26 @@ export class CommandHandler implements ControlledAgent {
     command: CommandOf<'publish'>,
     progress: (share: number) => void,
   ): Promise<CommandResult> {
-    const { context } = this.session
-    const { path: url, name, sha256, authorization } = command
-    if (!/^https?:\/\//i.test(url)) {
-      if (sha256 !== undefined || authorization !== undefined)
-        throw new CommandError('malformed', 'a digest and credentials apply only to a URL, not to a path')
+    const { context, allowedPaths, settingsStore } = this.session
+    if (!isOriginUrl(command.path)) {
+      if ([command.sha256, command.authorization, command.include, command.exclude].some(Boolean))
+        throw new CommandError(
+          'malformed',
+          'a digest, credentials and patterns apply only to a URL, not to a path',
+        )
       return await this.createAndSeedTorrent(command, progress)
     }
-    const downloadDir = await this.session.allowedPaths.resolveDestination(
-      this.session.settingsStore.settings.downloadDir,
-    )
-    await this.session.allowedPaths.boundary.requireDisk(downloadDir)
+    const downloadDir = await allowedPaths.resolveDestination(settingsStore.settings.downloadDir)
+    await allowedPaths.boundary.requireDisk(downloadDir)
+    const { downloadForPublishing } = await import('./origin/publish.ts')
     let reported = 0
-    const downloaded = await downloadForPublishing(url, downloadDir, name, {
-      addressPolicy: newAddressPolicy([url], context.network),
-      userAgent: context.userAgent,
-      sha256,
-      authorization,
+    const { commit, ...downloaded } = await downloadForPublishing(command, downloadDir, context, {
       signal: this.options.signal,
       onBytes(_, fraction) {
-        if (fraction >= reported + 0.01) progress((reported = fraction) * DOWNLOAD_SHARE_OF_PROGRESS)
+        if (fraction >= reported + 0.01) progress((reported = fraction))
       },
     })
-    return await this.createAndSeedTorrent({ ...command, ...downloaded }, (share) =>
-      progress(DOWNLOAD_SHARE_OF_PROGRESS + share * (1 - DOWNLOAD_SHARE_OF_PROGRESS)),
-    )
+    return { ...(await this.createAndSeedTorrent({ ...command, ...downloaded }, () => {})), commit }
   }
 
   private async dispatchOrganizingCommand(command: CommandOf<OrganizingCommandName>): Promise<CommandResult> {
@@ -429,8 +423,6 @@ export class CommandHandler implements ControlledAgent {
   }
 }
 
-/** The part of the progress of `publish URL` that the download accounts for. The rest is hashing. */
-const DOWNLOAD_SHARE_OF_PROGRESS = 0.9
 const HIDDEN_URL_PATH_PLACEHOLDER = '/…'
 
 /** Returns an announce URL for display: only its scheme and host if the rest can contain a passkey. */

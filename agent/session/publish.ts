@@ -4,6 +4,7 @@ import type { PublishReport, PublishResult } from '@skep/wire/agent/control.ts'
 import type { ReachabilityState } from '@skep/wire/agent/reachability.ts'
 import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
+import { awaitFileClock } from '../storage/fs/file-state.ts'
 import { type CreateTorrentOptions, createTorrent } from './create/create.ts'
 import { exportForSharing } from './export.ts'
 import type { Session } from './session.ts'
@@ -35,7 +36,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
       'impossible',
       `cannot publish ${path}: ${writer.record.name} is still downloading there. Wait until it is complete, or remove it`,
     )
-  const hashingStartedAtMs = Date.now()
+  const hashingStartedAtMs = await awaitFileClock()
   const created = await createTorrent({
     ...request,
     hashPool: context.peerManager.disk.hashPool,

@@ -1,6 +1,7 @@
 // The skep.dev/v1alpha1 custom resources: their schemas, from which the CRDs are generated, and their types.
 
-import { MAX_FILES_PER_DATASET_SOURCE, MAX_KEPT_VERSIONS } from '@skep/wire/agent/datasets.ts'
+import { MAX_KEPT_VERSIONS, MAX_URLS_PER_SOURCE } from '@skep/wire/agent/datasets.ts'
+import { endpointSchema, MAX_PATTERNS, repositorySchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
 import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
 import {
@@ -173,13 +174,31 @@ const BACKUP_SCHEMA = v.object({
   status: optionalField(BACKUP_STATUS_SCHEMA, 'Results of the most recent backups.'),
 })
 
+const PATTERNS_SCHEMA = listWithMaxItems(
+  v.pipe(STRING_SCHEMA, v.minLength(1), v.maxLength(1024)),
+  MAX_PATTERNS,
+)
+
 const TORRENT_SOURCE_SCHEMA = withCelRules(
   v.object({
+    repository: optionalField(
+      repositorySchema,
+      'hf://OWNER/REPO[@REVISION] or hf://datasets/OWNER/REPO[@REVISION] on a Hugging Face Hub, or s3://BUCKET/PREFIX.',
+    ),
+    include: optionalField(
+      PATTERNS_SCHEMA,
+      'Patterns for the files to take from the repository. * matches any text, including /. Defaults to all files.',
+    ),
+    exclude: optionalField(PATTERNS_SCHEMA, 'Patterns for the files of the repository to leave out.'),
+    endpoint: optionalField(
+      endpointSchema,
+      'URL of the Hub or the S3 server. Defaults to the public Hub, or to Amazon S3.',
+    ),
     urls: optionalField(
       v.pipe(
         listWithMaxItems(
           v.pipe(STRING_SCHEMA, v.regex(/^https?:\/\/\S+$/), v.maxLength(4096)),
-          MAX_FILES_PER_DATASET_SOURCE,
+          MAX_URLS_PER_SOURCE,
         ),
         v.minLength(1),
       ),
@@ -192,8 +211,8 @@ const TORRENT_SOURCE_SCHEMA = withCelRules(
     ),
     credentialsSecretName: optionalField(
       objectNameSchema('Secret'),
-      'A Secret in the same namespace with the entry token (a bearer token), or username and password. ' +
-        'Only the publishing agent receives it, and sends it with the request for each of urls.',
+      'A Secret in the same namespace, which only the publishing agent receives. Its entries are token (a bearer ' +
+        'token), or username and password, or the usual HF_ or AWS_ variables, and optionally ca.crt.',
     ),
     magnet: optionalField(
       v.pipe(STRING_SCHEMA, v.regex(/^magnet:/), v.maxLength(65_536)),
@@ -208,12 +227,17 @@ const TORRENT_SOURCE_SCHEMA = withCelRules(
     ),
   }),
   {
-    rule: '[has(self.urls), has(self.magnet), has(self.torrentSecret)].exists_one(isSet, isSet)',
-    message: 'spec.source requires exactly one of urls, magnet and torrentSecret',
+    rule: '[has(self.repository), has(self.urls), has(self.magnet), has(self.torrentSecret)].exists_one(isSet, isSet)',
+    message: 'spec.source requires exactly one of repository, urls, magnet and torrentSecret',
+  },
+  { rule: 'has(self.urls) || !has(self.sha256)', message: 'spec.source.sha256 applies only to urls' },
+  {
+    rule: 'has(self.repository) || !(has(self.include) || has(self.exclude) || has(self.endpoint))',
+    message: 'spec.source.include, exclude and endpoint apply only to a repository',
   },
   {
-    rule: 'has(self.urls) || !(has(self.sha256) || has(self.credentialsSecretName))',
-    message: 'spec.source.sha256 and spec.source.credentialsSecretName apply only to urls',
+    rule: 'has(self.repository) || has(self.urls) || !has(self.credentialsSecretName)',
+    message: 'spec.source.credentialsSecretName applies only to a repository or to urls',
   },
 )
 
@@ -224,7 +248,7 @@ const TORRENT_SPEC_SCHEMA = v.object({
   ),
   version: optionalField(
     v.pipe(STRING_SCHEMA, v.maxLength(253)),
-    'Any text. Change it to fetch the source again, after the content behind a URL or in torrentSecret has changed.',
+    'Any text. Change it to fetch the source again, after the content of a repository, behind a URL or in torrentSecret has changed.',
   ),
   nodeSelector: optionalField(
     STRING_MAP_SCHEMA,
@@ -281,6 +305,7 @@ const TORRENT_STATUS_SCHEMA = v.object({
     'The v1 info-hash of the last published version, which names its directory.',
   ),
   revision: optionalField(STRING_SCHEMA, 'Digest of the source that infoHash was published from.'),
+  commit: optionalField(STRING_SCHEMA, 'The commit of the Hub repository that infoHash was published from.'),
   sizeBytes: optionalField(INT64_SCHEMA, 'Size of the files.'),
   desiredNodes: optionalField(INT64_SCHEMA, 'Number of agents on selected nodes.'),
   readyNodes: optionalField(
@@ -288,7 +313,10 @@ const TORRENT_STATUS_SCHEMA = v.object({
     'Number of those agents that have the version that the spec describes.',
   ),
   failedNodes: optionalField(INT64_SCHEMA, 'Number of those agents that report an error or do not respond.'),
-  progress: optionalField(STRING_SCHEMA, 'Mean progress of those agents, such as "42%".'),
+  progress: optionalField(
+    STRING_SCHEMA,
+    'Progress of the fetch from the origin, and then the mean progress of those agents, such as "42%".',
+  ),
   originBytes: optionalField(
     INT64_SCHEMA,
     'Bytes that the origin has sent for this version, in all attempts.',

@@ -46,7 +46,11 @@ const datasetListSchema = v.object({
         fetch: v.nullable(
           v.object({
             originBytes: nonNegativeIntegerSchema,
+            // An agent of an earlier release sends neither.
+            progress: v.optional(v.number(), 0),
+            waitingAfter: v.optional(v.nullable(v.string()), null),
             infoHash: v.nullable(infoHashSchema),
+            commit: v.optional(v.pipe(v.string(), v.maxLength(64))),
             failure: failureSchema,
           }),
         ),

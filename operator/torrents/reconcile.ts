@@ -10,7 +10,7 @@ import type { Torrent } from '../api/types.ts'
 import { writeStatusIfChanged } from '../controller/status.ts'
 import { type AgentCommand, datasetNameOf, type Problem, planTorrent } from '../plan/torrents/plan.ts'
 import type { AgentView } from '../plan/torrents/publisher.ts'
-import { originFilesOf } from '../plan/torrents/source.ts'
+import { httpSourceOf } from '../plan/torrents/source.ts'
 import type { AgentClient } from './agent-client.ts'
 import { type Agent, type AgentGroup, keyOfGroup, observeAgents, type TorrentsApi } from './agents.ts'
 
@@ -199,13 +199,14 @@ function viewOf(
 }
 
 /** Returns the source for the publisher, with the contents of the Secret that it names. */
-async function loadSource(
-  api: TorrentsApi,
-  { metadata, spec: { source } }: Torrent,
-): Promise<DatasetSource | Problem> {
+async function loadSource(api: TorrentsApi, resource: Torrent): Promise<DatasetSource | Problem> {
+  const {
+    metadata,
+    spec: { source },
+  } = resource
   if (source.magnet !== undefined) return { kind: 'magnet', magnet: source.magnet }
   const name = source.torrentSecret?.name ?? source.credentialsSecretName
-  if (name === undefined) return { kind: 'urls', files: originFilesOf(source) }
+  if (name === undefined) return httpSourceOf(resource, {})
   const invalid = (text: string): Problem => ({
     reason: 'InvalidSecret',
     message: `the Secret ${name} ${text}`,
@@ -226,15 +227,16 @@ async function loadSource(
     secret.metadata.labels?.[CLUSTER_NAME_LABEL] !== undefined
   )
     return invalid('belongs to a service account or to Skep, so it is not sent to an origin')
-  const read = (key: string): string =>
-    Buffer.from(data[key] ?? '', 'base64')
-      .toString()
-      .trim()
-  if (read('token') === '' && read('username') === '')
-    return invalid('needs the entry token, or username and password')
-  const basic = Buffer.from(`${read('username')}:${read('password')}`).toString('base64')
-  const authorization = read('token') === '' ? `Basic ${basic}` : `Bearer ${read('token')}`
-  return { kind: 'urls', files: originFilesOf(source), authorization }
+  const entries = Object.entries(data).map(([key, value]) => [
+    key,
+    Buffer.from(value, 'base64').toString().trim(),
+  ])
+  const found = httpSourceOf(resource, Object.fromEntries(entries))
+  return (found.authorization ?? found.accessKey ?? found.ca)
+    ? found
+    : invalid(
+        'needs token, username and password, HF_TOKEN, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ca.crt',
+      )
 }
 
 async function sendCommands(

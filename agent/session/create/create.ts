@@ -22,10 +22,12 @@ import {
   defaultPieceLengthFor,
   encodeTorrentFile,
   findPieceLengthError,
+  HASH_KIND_BY_VERSION,
   layOutFiles,
   type TorrentFields,
   type TorrentVersion,
 } from './info.ts'
+import type { StreamedHashes } from './streamed-hashes.ts'
 
 export type CreateTorrentOptions = TorrentFields & {
   /** By default, the last component of `path`. */
@@ -38,6 +40,8 @@ export type CreateTorrentOptions = TorrentFields & {
   /** Include hidden and system files. */
   readonly includeHiddenFiles?: boolean | undefined
   readonly hashPool: HashPool
+  /** The hashes that were computed while the files were written. Those pieces are not read. */
+  readonly streamedHashes?: StreamedHashes | undefined
   /** Reports the hashing progress as a fraction from 0 to 1, at most 100 times. */
   readonly onProgress?: (fraction: number) => void
   /** Cancels creation, which then rejects with the signal's reason. */
@@ -145,7 +149,14 @@ const fileChangedError = (path: string): InvalidSourceError =>
  * `path`.
  */
 async function hashAllPieces(
-  { path, version, hashPool, onProgress, signal = new AbortController().signal }: CreateTorrentOptions,
+  {
+    path,
+    version,
+    hashPool,
+    streamedHashes,
+    onProgress,
+    signal = new AbortController().signal,
+  }: CreateTorrentOptions,
   layout: FileLayout,
   sourcePaths: readonly string[],
 ): Promise<{ sha1: Uint8Array | null; merkleRoots: Uint8Array | null }> {
@@ -166,21 +177,26 @@ async function hashAllPieces(
   const fileSet = new TorrentFileSet(layout, { fileHandles, hashPool, preallocate: null }, guard)
   let [done, reported] = [0, 0]
   let unread = -1
+  const onHashed = (piece: number, sum: Uint8Array | null): void => {
+    if (sum === null) unread = piece
+    else {
+      sha1?.set(sum.subarray(0, HASH_BYTES_BY_KIND.sha1), piece * HASH_BYTES_BY_KIND.sha1)
+      merkleRoots?.set(sum.subarray(-NODE_BYTES), piece * NODE_BYTES)
+    }
+    const fraction = Math.floor((++done / piecesCount) * 100) / 100
+    if (fraction > reported) onProgress?.((reported = fraction))
+  }
+  const known = streamedHashes?.hashesFor(layout, version)
+  for (const [piece, sum] of known ?? []) onHashed(piece, sum)
   await hashPieces({
     fileSet,
     hashPool,
     signal,
-    pieceIndexes: Uint32Array.from({ length: piecesCount }, (_, piece) => piece),
-    hashKind: version === 'v1' ? 'sha1' : version === 'v2' ? 'merkle' : 'both',
-    onHashed(piece, sum) {
-      if (sum === null) unread = piece
-      else {
-        sha1?.set(sum.subarray(0, HASH_BYTES_BY_KIND.sha1), piece * HASH_BYTES_BY_KIND.sha1)
-        merkleRoots?.set(sum.subarray(-NODE_BYTES), piece * NODE_BYTES)
-      }
-      const fraction = Math.floor((++done / piecesCount) * 100) / 100
-      if (fraction > reported) onProgress?.((reported = fraction))
-    },
+    pieceIndexes: Uint32Array.from({ length: piecesCount }, (_, piece) => piece).filter(
+      (piece) => !known?.has(piece),
+    ),
+    hashKind: HASH_KIND_BY_VERSION[version],
+    onHashed,
   }).finally(() => fileHandles.close())
   signal.throwIfAborted()
   if (unread >= 0) {

@@ -15,9 +15,11 @@ import {
   treeHeightFor,
   treeWidthFor,
 } from '../../../lib/wire/bittorrent/merkle.ts'
-import type { SourceListing } from './files.ts'
+import type { SourceFile } from './files.ts'
 
 export type TorrentVersion = 'v1' | 'v2' | 'hybrid'
+
+export const HASH_KIND_BY_VERSION = { v1: 'sha1', v2: 'merkle', hybrid: 'both' } as const
 
 /** The fields of a torrent other than its name and its files. */
 export type TorrentFields = {
@@ -63,7 +65,7 @@ export function findPieceLengthError(lengthBytes: number, sizeBytes: number): st
  * file to a piece boundary.
  */
 export function layOutFiles(
-  { files, isDirectory }: SourceListing,
+  { files, isDirectory }: { files: readonly Omit<SourceFile, 'mtimeNs'>[]; isDirectory: boolean },
   name: string,
   pieceLengthBytes: number,
   version: TorrentVersion,

@@ -11,9 +11,11 @@ import type {
   DatasetSpec,
 } from '@skep/wire/agent/datasets.ts'
 import { INTERNAL_ORIGIN_HINT } from '../../discovery/dataset-access.ts'
+import { awaitFileClock } from '../../storage/fs/file-state.ts'
 import { writeFileAtomic } from '../../storage/fs/state-files.ts'
 import { createTorrent } from '../create/create.ts'
-import { OriginError } from '../create/download.ts'
+import { OriginError } from '../origin/client.ts'
+import { OriginFetch } from '../origin/fetch.ts'
 import type { Session } from '../session.ts'
 import { readTorrent, type TorrentSource } from '../sources.ts'
 import { CommandError } from '../state/command-error.ts'
@@ -29,9 +31,7 @@ const VISIBLE_FILES_CHECK_INTERVAL_MS = 60_000
 /** `history` lists the versions that were current on this agent, the most recent first. */
 export type SavedDataset = { readonly spec: DatasetSpec; readonly history: readonly string[] }
 
-type Fetch = { -readonly [K in keyof DatasetFetchRow]: DatasetFetchRow[K] } & {
-  readonly aborter: AbortController
-}
+type Fetch = { row: DatasetFetchRow; readonly aborter: AbortController }
 
 function failureOf(error: Error): DatasetFailure {
   const { message } = error
@@ -54,6 +54,8 @@ export class Dataset {
   /** The .torrent file of `spec.infoHash`, until the session has it. */
   private pendingTorrent: TorrentSource | null = null
   private fetch: Fetch | null = null
+  /** The files in the fetch directory. After a failure of the origin, they are kept for the next attempt. */
+  private originFetch: OriginFetch | null = null
   /** Resolves when all fetches have ended. They run one at a time, because they share a directory. */
   private fetchesEnded: Promise<void> = Promise.resolve()
   /** The tail of the queue that serializes changes to the store. */
@@ -72,11 +74,16 @@ export class Dataset {
     this.history = history
     this.session = session
     this.files = new DatasetFiles(datasetDir, spec.name)
-    this.fetchesEnded = removeTree(this.fetchDir).catch(() => {})
+    this.fetchesEnded = this.discardFetchedFiles()
   }
 
   private get fetchDir(): string {
     return join(this.files.storeDir, 'fetch')
+  }
+
+  private discardFetchedFiles(): Promise<void> {
+    this.originFetch = null
+    return removeTree(this.fetchDir).catch(() => {})
   }
 
   private versionOf(infoHash: string | null): TorrentHandle | undefined {
@@ -105,7 +112,11 @@ export class Dataset {
       this.fetch?.aborter.abort()
       this.fetch = spec.fetchId === null ? null : this.startFetch(source!)
     }
-    if (spec.infoHash !== this.spec.infoHash) [this.pendingTorrent, this.failure] = [null, null]
+    if (spec.infoHash !== this.spec.infoHash) {
+      ;[this.pendingTorrent, this.failure] = [null, null]
+      // Another agent has finished what this one began.
+      if (spec.fetchId === null) this.fetchesEnded = this.fetchesEnded.then(() => this.discardFetchedFiles())
+    }
     if (found !== null) this.pendingTorrent = { ...found, tiers: [], webSeeds: [] }
     this.spec = spec
     this.reconcile()
@@ -140,7 +151,7 @@ export class Dataset {
       isReceiving: (row?.downBytesPerSecond ?? 0) > 0,
       sizeBytes: row?.sizeBytes ?? 0,
       failure: failure && { reason: failure.reason, message: failure.message },
-      fetch: fetch && { originBytes: fetch.originBytes, infoHash: fetch.infoHash, failure: fetch.failure },
+      fetch: fetch?.row ?? null,
     }
   }
 
@@ -240,7 +251,7 @@ export class Dataset {
     if (json === this.savedJson) return
     await this.files.createDirectories()
     if (this.history[0] === spec.infoHash) await this.files.hideVersionsExcept(this.history)
-    await this.dropVersionsExcept([spec.infoHash, fetch?.infoHash, ...this.history])
+    await this.dropVersionsExcept([spec.infoHash, fetch?.row.infoHash, ...this.history])
     await writeFileAtomic(join(this.files.storeDir, STATE_FILE_NAME), json)
     this.savedJson = json
   }
@@ -269,12 +280,17 @@ export class Dataset {
   }
 
   private startFetch(source: DatasetSource): Fetch {
-    const fetch: Fetch = { originBytes: 0, infoHash: null, failure: null, aborter: new AbortController() }
+    const row = { originBytes: 0, progress: 0, waitingAfter: null, infoHash: null, failure: null }
+    const fetch: Fetch = { row, aborter: new AbortController() }
     this.fetchesEnded = this.fetchesEnded.then(async () => {
+      const isHttp = source.kind === 'urls' || source.kind === 'repository'
+      if (!isHttp) await this.discardFetchedFiles()
       const failure = await this.fetchAndPublish(source, fetch).then(() => null, failureOf)
-      await removeTree(this.fetchDir).catch(() => {})
-      if (failure === null || fetch.aborter.signal.aborted) return
-      fetch.failure = failure
+      const { aborted } = fetch.aborter.signal
+      const isOwnFailure = !aborted && /^(DiskFull|StorageError)$/.test(failure?.reason ?? '')
+      if (!isHttp || failure === null || isOwnFailure) await this.discardFetchedFiles()
+      if (failure === null || aborted) return
+      fetch.row = { ...fetch.row, failure }
       this.session.context.log.warn({ dataset: this.spec.name, reason: failure.message }, 'fetch failed')
     })
     return fetch
@@ -286,15 +302,18 @@ export class Dataset {
     const path = join(this.fetchDir, 'version', this.files.torrentName)
     signal.throwIfAborted()
     await this.files.createDirectories()
-    const comment = await fetchSource(source, path, {
+    const update = (change: Partial<DatasetFetchRow>): void => void (fetch.row = { ...fetch.row, ...change })
+    const { commit, ...fetched } = await fetchSource(source, path, {
       session,
       versions: this.completeVersions,
+      originFetch: (this.originFetch ??= new OriginFetch(path)),
       signal,
-      onBytes: (count) => void (fetch.originBytes += count),
+      onBytes: (count, progress) => update({ originBytes: fetch.row.originBytes + count, progress }),
+      onWaiting: (waitingAfter) => update({ waitingAfter }),
     })
-    const hashingStartedAtMs = Date.now()
+    const hashingStartedAtMs = await awaitFileClock()
     const { hashPool } = session.context.peerManager.disk
-    const fields = { version: 'hybrid', private: true, includeHiddenFiles: true, comment } as const
+    const fields = { version: 'hybrid', private: true, includeHiddenFiles: true, ...fetched } as const
     const created = await createTorrent({ ...fields, path, hashPool, signal })
     if (!created.ok) throw new OriginError('InvalidSource', created.reason.replace(path, 'the source'))
     const infoHash = created.metainfo.infoHashV1!.toHex()
@@ -304,6 +323,7 @@ export class Dataset {
       if (!isSeeding(this.versionOf(infoHash))) {
         const folder = join(this.files.storeDir, infoHash)
         await this.dropVersion(infoHash)
+        this.originFetch = null
         await rename(created.seedDirectory, folder)
         await session.add(
           readTorrent(created.torrentFileBytes),
@@ -317,7 +337,7 @@ export class Dataset {
         )
         await this.versionOf(infoHash)?.startOrStopAsConfigured()
       }
-      fetch.infoHash = infoHash
+      update({ infoHash, commit })
     })
   }
 }

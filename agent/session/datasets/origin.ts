@@ -1,8 +1,7 @@
 // Fetches the files of a dataset from its source, on the one agent that publishes it. The source is a list of
-// URLs or an external torrent.
+// URLs, a repository or an external torrent.
 
-import { hash } from 'node:crypto'
-import { link, rename, rm } from 'node:fs/promises'
+import { rename } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatasetSource } from '@skep/wire/agent/datasets.ts'
@@ -12,7 +11,8 @@ import * as v from 'valibot'
 import { hostPortOf } from '../../network/address-policy.ts'
 import { makeFolder } from '../../storage/fs/state-files.ts'
 import type { SessionContext } from '../context.ts'
-import { downloadFile, OriginError } from '../create/download.ts'
+import { OriginError } from '../origin/client.ts'
+import type { Fetched, FetchOptions, KnownFile, OriginFetch } from '../origin/fetch.ts'
 import type { Session } from '../session.ts'
 import { resolveTorrentSource, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from '../sources.ts'
 import type { TorrentHandle } from '../torrent-handle.ts'
@@ -23,89 +23,52 @@ const SWARM_IDLE_TIMEOUT_MS = 120_000
 const SWARM_POLL_INTERVAL_MS = 250
 
 /**
- * Records where the files of a version came from. It is stored as JSON in the comment of the .torrent file,
- * so that any agent can publish the next version without fetching unchanged files. It has only digests of the
- * URLs, because a URL can contain credentials.
+ * The comment of a version's .torrent file has the fingerprints of each file as JSON, so that any agent can
+ * publish the next version without fetching unchanged files.
  */
-const manifestSchema = v.array(
-  v.object({ path: v.string(), sha256: v.string(), urlDigest: v.string(), etag: v.optional(v.string()) }),
-)
-type Manifest = v.InferOutput<typeof manifestSchema>
-type KnownFile = Manifest[number] & { readonly storedAt: string }
+const commentSchema = v.pipe(v.string(), v.parseJson(), v.array(v.array(v.string())))
 
-export type FetchContext = {
+export type FetchContext = Pick<FetchOptions, 'signal' | 'onBytes' | 'onWaiting'> & {
   readonly session: Session
   /** The complete versions of the dataset on this agent. */
   readonly versions: readonly TorrentHandle[]
-  readonly signal: AbortSignal
-  readonly onBytes: (count: number) => void
+  /** The fetch into the target, with the work of earlier attempts. */
+  readonly originFetch: OriginFetch
 }
 
 /**
- * Fetches the source into the new directory `target`, and uses its parent for temporary files. Returns the
- * comment for the .torrent file. Rejects with an `OriginError`, a `CommandError` or a file system error.
+ * Fetches the source into the directory `target`, and uses its parent for temporary files. Returns the fields
+ * for creating the torrent. Rejects with an `OriginError`, a `CommandError` or a file system error.
  */
 export async function fetchSource(
   source: DatasetSource,
   target: string,
   context: FetchContext,
-): Promise<string> {
+): Promise<Partial<Fetched> & { comment?: string }> {
+  const { context: sessionContext } = context.session
   await makeFolder(dirname(target))
-  if (source.kind === 'urls') return JSON.stringify(await fetchUrls(source, target, context))
-  await fetchTorrent(await resolveTorrentSource(source, context.session.context), target, context)
-  return ''
-}
-
-async function fetchUrls(
-  { files, authorization }: Extract<DatasetSource, { kind: 'urls' }>,
-  target: string,
-  { session, versions, signal, onBytes }: FetchContext,
-): Promise<Manifest> {
-  const known = (await Promise.all(versions.map(knownFilesOf))).flat()
-  const manifest: Manifest = []
-  for (const { url, path, sha256 } of files) {
-    const [file, urlDigest] = [join(target, path), hash('sha256', url)]
-    const previous = known.find((one) =>
-      sha256 === undefined ? one.urlDigest === urlDigest : one.sha256 === sha256,
-    )
-    await makeFolder(dirname(file))
-    const downloaded =
-      sha256 !== undefined && previous !== undefined
-        ? null
-        : await downloadFile(url, file, {
-            addressPolicy: session.context.datasetAccess.originPolicy,
-            userAgent: session.context.userAgent,
-            authorization,
-            sha256,
-            knownEtag: previous?.etag,
-            signal,
-            onBytes,
-          }).catch((error: Error) => {
-            throw error instanceof OriginError
-              ? new OriginError(error.reason, `${path}: ${error.message}`)
-              : error
-          })
-    if (downloaded === null) {
-      await rm(file, { force: true })
-      await link(previous!.storedAt, file)
-    }
-    const etag = downloaded === null && previous!.urlDigest === urlDigest ? previous!.etag : downloaded?.etag
-    manifest.push({ path, urlDigest, sha256: (downloaded ?? previous!).sha256, etag })
+  if (source.kind === 'magnet' || source.kind === 'torrent') {
+    await fetchTorrent(await resolveTorrentSource(source, sessionContext), target, context)
+    return {}
   }
-  return manifest
+  const fetched = await context.originFetch.run(source, {
+    ...context,
+    addressPolicy: sessionContext.datasetAccess.originPolicy,
+    userAgent: sessionContext.userAgent,
+    torrent: { version: 'hybrid', isDirectory: true },
+    knownFiles: (await Promise.all(context.versions.map(knownFilesOf))).flat(),
+  })
+  return { ...fetched, comment: JSON.stringify(fetched.fingerprints) }
 }
 
 async function knownFilesOf(version: TorrentHandle): Promise<KnownFile[]> {
   const decoded = decode((await version.torrentFile()).bytes, STORED_TORRENT_PARSE_LIMITS)
   const comment = decoded.ok && decoded.value instanceof Map ? decoded.value.get('comment') : undefined
   const text = comment instanceof Uint8Array ? Buffer.from(comment).toString() : ''
-  const manifest = v.safeParse(v.pipe(v.string(), v.parseJson(), manifestSchema), text)
-  if (!manifest.success) return []
-  const storedByPath = new Map((await storedFilesOf(version)).map(({ path, storedAt }) => [path, storedAt]))
-  return manifest.output.flatMap((file) => {
-    const storedAt = storedByPath.get(file.path)
-    return storedAt === undefined ? [] : { ...file, storedAt }
-  })
+  const parsed = v.safeParse(commentSchema, text)
+  const files = await storedFilesOf(version)
+  if (!parsed.success || parsed.output.length !== files.length) return []
+  return files.map(({ storedAt }, i) => ({ storedAt, fingerprints: parsed.output[i]! }))
 }
 
 /** Downloads an external torrent, moves its files to `target` and leaves its swarm. */
@@ -123,10 +86,10 @@ async function fetchTorrent(found: TorrentSource, target: string, context: Fetch
   const torrent = session.requireTorrent(infoHash)
   try {
     for (let [countedBytes, lastProgressMs] = [0, performance.now()]; ; ) {
-      const { state, problem, downloadedBytes } = torrent.toStatusRow()
+      const { state, problem, downloadedBytes, progress } = torrent.toStatusRow()
       if (problem !== null) throw new Error(problem)
       if (downloadedBytes > countedBytes || state === 'checking') lastProgressMs = performance.now()
-      onBytes(downloadedBytes - countedBytes)
+      onBytes(downloadedBytes - countedBytes, progress)
       countedBytes = downloadedBytes
       if (state === 'seeding') break
       if (performance.now() - lastProgressMs > SWARM_IDLE_TIMEOUT_MS)

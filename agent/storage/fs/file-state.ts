@@ -3,6 +3,7 @@
 import type { BigIntStats } from 'node:fs'
 import { lstat, readlink, stat } from 'node:fs/promises'
 import { dirname, isAbsolute, sep } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 
 /** The part of a file's metadata that the resume data stores to detect changes. */
@@ -119,6 +120,9 @@ const FILE_CLOCK_MAX_LAG_MS = 10
 /** Returns the earliest timestamp, in nanoseconds, that a file changed at `epochMs` or later can have. */
 export const earliestFileTimestampNs = (epochMs: number): bigint =>
   BigInt(Math.floor(epochMs) - FILE_CLOCK_MAX_LAG_MS) * 1_000_000n
+
+/** Resolves with the time, once `earliestFileTimestampNs` of it is later than all earlier changes of files. */
+export const awaitFileClock = (): Promise<number> => sleep(FILE_CLOCK_MAX_LAG_MS + 2).then(Date.now)
 
 export const errnoError = (code: string, message: string): NodeJS.ErrnoException =>
   Object.assign(new Error(message), { code })

@@ -7,7 +7,6 @@
 
 import * as v from 'valibot'
 import {
-  authorizationSchema,
   categoryNameSchema,
   type GoalOverrides,
   goalOverridesSchema,
@@ -36,6 +35,7 @@ import {
   datasetSpecFields,
 } from './datasets.ts'
 import { type ImportResult, importedTorrentSchema } from './import.ts'
+import { originOptionsSchema } from './origin.ts'
 import type { Reachability } from './reachability.ts'
 
 /**
@@ -273,9 +273,10 @@ export const Command = v.variant('command', [
     /** Replaces the agent's default trackers. */
     trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
     pieceLengthBytes: v.optional(nonNegativeIntegerSchema),
-    /** For a URL: the expected digest of the file, and the `Authorization` header for the origin. */
+    /** If `path` is an HTTP(S) URL: the expected digest of the file. */
     sha256: v.optional(sha256Schema),
-    authorization: v.optional(authorizationSchema),
+    /** If `path` is a URL or a repository. */
+    ...originOptionsSchema.entries,
     passkeys: includePasskeysSchema,
   }),
   /** Result: `ExportResult`. */
@@ -757,8 +758,9 @@ export type PublishReport = {
   readonly skipped: readonly string[]
   readonly skippedCount: number
 }
-/** `torrent` is the path of the .torrent file on the agent's machine. */
-export type PublishResult = SharedTorrent & PublishReport & { readonly infoHash: string }
+/** `torrent` is the path of the .torrent file on the agent's machine. `commit` is that of a Git repository. */
+export type PublishResult = SharedTorrent &
+  PublishReport & { readonly infoHash: string; readonly commit?: string | undefined }
 /** `torrent` is the .torrent file in base64. */
 export type ExportResult = SharedTorrent & { readonly name: string }
 /** `path` can be fetched from the control port without a token until `expiresAt` (Unix milliseconds). */

@@ -3,15 +3,11 @@
 // (docs/decisions/0041-datasets.md).
 
 import * as v from 'valibot'
-import {
-  authorizationSchema,
-  base64Schema,
-  infoHashSchema,
-  sha256Schema,
-  textSchema,
-} from './control-fields.ts'
+import { base64Schema, infoHashSchema, sha256Schema, textSchema } from './control-fields.ts'
+import { originOptionsSchema, repositorySchema } from './origin.ts'
 
-export const MAX_FILES_PER_DATASET_SOURCE = 1000
+/** A longer list would not fit into a resource. A repository can have more files. */
+export const MAX_URLS_PER_SOURCE = 1000
 /** The limit per agent. */
 export const MAX_DATASETS = 1000
 export const MAX_KEPT_VERSIONS = 10
@@ -54,15 +50,20 @@ const originFileSchema = v.strictObject({
 const datasetSourceSchema = v.variant('kind', [
   v.strictObject({
     kind: v.literal('urls'),
-    files: v.pipe(v.array(originFileSchema), v.minLength(1), v.maxLength(MAX_FILES_PER_DATASET_SOURCE)),
-    /** Value of the `Authorization` header. The agent keeps it in memory only. */
-    authorization: v.optional(authorizationSchema),
+    files: v.pipe(v.array(originFileSchema), v.minLength(1), v.maxLength(MAX_URLS_PER_SOURCE)),
+    ...originOptionsSchema.entries,
+  }),
+  v.strictObject({
+    kind: v.literal('repository'),
+    repository: repositorySchema,
+    ...originOptionsSchema.entries,
   }),
   v.strictObject({ kind: v.literal('magnet'), magnet: v.pipe(v.string(), v.maxLength(64 * 1024)) }),
   v.strictObject({ kind: v.literal('torrent'), torrent: base64Schema }),
 ])
 /** Where the publishing agent gets the files of a dataset. */
 export type DatasetSource = v.InferOutput<typeof datasetSourceSchema>
+export type HttpSource = Extract<DatasetSource, { kind: 'urls' | 'repository' }>
 
 /** The addresses of the cluster's agents. Datasets are exchanged with no other peer. */
 export const clusterPeersSchema = v.pipe(v.array(v.pipe(v.string(), v.ip())), v.maxLength(MAX_CLUSTER_PEERS))
@@ -108,8 +109,13 @@ export type DatasetFailure = {
 export type DatasetFetchRow = {
   /** Payload bytes received from the origin. */
   readonly originBytes: number
-  /** The version that the fetch published. */
+  /** From 0 to 1. It stays 0 if the size of the source is unknown. */
+  readonly progress: number
+  /** The failure of the origin that the agent is waiting out, or null. */
+  readonly waitingAfter: string | null
+  /** The version that the fetch published, and its commit if the source is a Git repository. */
   readonly infoHash: string | null
+  readonly commit?: string | undefined
   readonly failure: DatasetFailure | null
 }
 

@@ -63,7 +63,7 @@ class Reconciles {
     const row = { infoHash: null, state: 'waiting', fetchId: fetchIdOf(this.torrent, publisher) } as const
     return agent(publisher.name, {
       ...row,
-      fetch: { originBytes: 0, infoHash: null, failure: null, ...fetch },
+      fetch: { originBytes: 0, progress: 0, waitingAfter: null, infoHash: null, failure: null, ...fetch },
     })
   }
 }

@@ -4,7 +4,7 @@
 import type { DatasetSpec } from '@skep/wire/agent/datasets.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { conditionState, nextCondition, type Torrent, type TorrentStatus } from '../../api/types.ts'
-import { type AgentView, fetchIdOf, type Publication, planPublication } from './publisher.ts'
+import { type AgentView, fetchIdOf, fetchOf, type Publication, planPublication } from './publisher.ts'
 import { findSourceError, revisionOf } from './source.ts'
 
 const MAX_LISTED_FAILURES = 10
@@ -55,7 +55,9 @@ export function planTorrent(view: TorrentView): TorrentPlan {
     isPublished && row !== null && row.infoHash === infoHash ? [row] : [],
   )
   const readyNodes = rows.filter(({ state }) => state === 'ready').length
-  const progress = rows.reduce((sum, row) => sum + row.progress, 0) / Math.max(1, selected.length)
+  const fetch = publisher && fetchOf(torrent, publisher, agents)
+  const progress =
+    fetch?.progress ?? rows.reduce((sum, row) => sum + row.progress, 0) / Math.max(1, selected.length)
   const failures = selected.flatMap((agent) => failureOf(agent, publication) ?? [])
   const listed = failures.slice(0, MAX_LISTED_FAILURES).map(shorten)
   const isReady = blocker === null && selected.length > 0 && readyNodes === selected.length
@@ -64,7 +66,7 @@ export function planTorrent(view: TorrentView): TorrentPlan {
     blocker ??
       (isReady
         ? { reason: 'Distributed', message: `version ${infoHash} is complete on ${counts}` }
-        : explainNotReady(publication, isPublished, selected.length, failures, counts)),
+        : explainNotReady(publication, isPublished, selected.length, failures, counts, fetch?.waitingAfter)),
   )
   const ready = conditionState(isReady ? 'True' : 'False', state.reason, state.message)
   const status = {
@@ -116,9 +118,15 @@ function explainNotReady(
   desiredNodes: number,
   [failure]: readonly NodeFailure[],
   counts: string,
+  waitingAfter: string | null | undefined,
 ): Problem {
   if (desiredNodes === 0)
     return { reason: 'NoNodes', message: 'no agent runs on a node that matches spec.nodeSelector' }
+  if (waitingAfter && publisher?.retryTime === undefined)
+    return {
+      reason: 'OriginUnreachable',
+      message: `${waitingAfter} (on ${publisher!.name}, which keeps trying)`,
+    }
   // A failure stays in the condition during the next attempt, until that has received data.
   if (
     publisher?.lastFailure !== undefined &&

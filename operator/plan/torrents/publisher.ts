@@ -32,11 +32,18 @@ type Publisher = NonNullable<TorrentStatus['publisher']>
 
 /** The status fields that describe the published version and the running fetch. */
 export type Publication = {
-  readonly [K in 'infoHash' | 'revision' | 'publisher' | 'unavailableSince']: TorrentStatus[K] | undefined
+  readonly [K in 'infoHash' | 'commit' | 'revision' | 'publisher' | 'unavailableSince']:
+    | TorrentStatus[K]
+    | undefined
 } & { readonly originBytes: number }
 
 export const fetchIdOf = ({ metadata }: Torrent, { revision, attempt, startTime }: Publisher): string =>
   `${metadata.uid}/${revision}/${attempt}/${startTime}`
+
+/** Returns the publisher's report of its current attempt, if there is one. */
+export const fetchOf = (torrent: Torrent, publisher: Publisher, agents: readonly AgentView[]) =>
+  agents.find(({ name, row }) => name === publisher.name && row?.fetchId === fetchIdOf(torrent, publisher))
+    ?.row?.fetch
 
 const hasCompleteCopy = ({ row }: AgentView, infoHash: string | undefined): boolean =>
   row !== null && row.infoHash === infoHash && row.progress === 1 && row.state !== 'removing'
@@ -48,13 +55,13 @@ export function planPublication(
   nowMs: number,
   mayStartFetch: boolean,
 ): Publication {
-  const { infoHash, revision, publisher, originBytes = 0, unavailableSince } = torrent.status ?? {}
+  const { infoHash, commit, revision, publisher, originBytes = 0, unavailableSince } = torrent.status ?? {}
   const desiredRevision = revisionOf(torrent.spec)
   const candidates = agents.filter(
     ({ isSelected, unavailableReason, row }) =>
       isSelected && unavailableReason === null && row?.state !== 'removing',
   )
-  const idle = { infoHash, revision, originBytes, publisher: undefined, unavailableSince: undefined }
+  const idle = { infoHash, commit, revision, originBytes, publisher: undefined, unavailableSince: undefined }
   const isPublished = revision === desiredRevision
   if (isPublished && agents.some((agent) => hasCompleteCopy(agent, infoHash))) return idle
   let next: Publication = idle
@@ -69,14 +76,18 @@ export function planPublication(
     if (nowMs - Date.parse(next.unavailableSince!) < TAKEOVER_DELAY_MS) return next
   } else next = { ...idle, originBytes: 0 }
   if (!mayStartFetch || candidates.length === 0) return next
-  // An agent with the previous version can reuse its files. After a failure, the next agent takes its turn.
+  // An agent with the previous version can reuse its files. After a failure, the next agent takes its
+  // turn, unless the last one got further: it has kept what it fetched.
   const ordered = candidates.toSorted(
     (a, b) =>
       Number(hasCompleteCopy(b, infoHash)) - Number(hasCompleteCopy(a, infoHash)) ||
       (a.name < b.name ? -1 : 1),
   )
   const last = next.publisher
-  const { name } = ordered[(ordered.findIndex(({ name }) => name === last?.name) + 1) % ordered.length]!
+  const lastIndex = ordered.findIndex(({ name }) => name === last?.name)
+  const staysPublisher =
+    lastIndex >= 0 && last!.originBytes > 0 && /^(Origin|Digest)/.test(last!.lastFailure?.reason ?? '')
+  const { name } = ordered[(lastIndex + (staysPublisher ? 0 : 1)) % ordered.length]!
   return {
     ...next,
     unavailableSince: undefined,
@@ -104,14 +115,19 @@ function followFetch(
   if (agent.unavailableReason !== null)
     return { ...before, publisher, unavailableSince: before.unavailableSince ?? formatRfc3339(nowMs) }
   // An agent that has restarted has no fetch. It gets the same one again, and counts its bytes from 0.
-  const fetch = agent.row?.fetchId === fetchIdOf(torrent, publisher) ? agent.row.fetch : null
-  const { originBytes = 0, infoHash = null, failure = null } = fetch ?? {}
+  const {
+    originBytes = 0,
+    infoHash = null,
+    commit,
+    failure = null,
+  } = fetchOf(torrent, publisher, agents) ?? {}
   const next = {
     ...before,
     unavailableSince: undefined,
     originBytes: before.originBytes + Math.max(0, originBytes - publisher.originBytes),
   }
-  if (infoHash !== null) return { ...next, infoHash, revision: publisher.revision, publisher: undefined }
+  if (infoHash !== null)
+    return { ...next, infoHash, commit, revision: publisher.revision, publisher: undefined }
   if (failure === null) return { ...next, publisher: { ...publisher, originBytes } }
   const delayMs =
     failure.reason === 'DigestMismatch'

@@ -1,6 +1,12 @@
 // Interprets the source of a Torrent: the path of each URL's file, and the revision that identifies it.
 
-import { fileNameOfUrl, isValidDatasetPath, percentDecode } from '@skep/wire/agent/datasets.ts'
+import {
+  fileNameOfUrl,
+  type HttpSource,
+  isValidDatasetPath,
+  percentDecode,
+} from '@skep/wire/agent/datasets.ts'
+import { originOptionsFrom } from '@skep/wire/agent/origin.ts'
 import { readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import type { Torrent } from '../../api/types.ts'
 import { nonCryptoHashHex } from '../../api/units.ts'
@@ -9,13 +15,15 @@ type OriginFile = { readonly url: string; readonly path: string; readonly sha256
 
 /** Returns a digest of the fields that determine the content. A new revision is fetched from the origin. */
 export function revisionOf({ source, version = '' }: Torrent['spec']): string {
-  const { urls = [], sha256 = {}, magnet, torrentSecret } = source
+  const { urls = [], sha256 = {}, magnet, torrentSecret, repository, include, exclude, endpoint } = source
   const fields = [
     urls.toSorted(),
     Object.entries(sha256).sort(),
     magnet,
     torrentSecret?.name,
     torrentSecret?.key,
+    // Other sources keep the revision that they had before there were repositories.
+    ...(repository === undefined ? [] : [repository, include, exclude, endpoint]),
   ]
   return nonCryptoHashHex(JSON.stringify([...fields, version]))
 }
@@ -32,6 +40,33 @@ export const originFilesOf = ({ urls = [], sha256 = {} }: Torrent['spec']['sourc
       ...(Object.hasOwn(sha256, path) && { sha256: sha256[path]!.toLowerCase() }),
     }
   })
+
+/**
+ * Returns a Torrent's URLs or repository for the publisher. `secret` has the entries of its Secret. If the
+ * source was published before and every copy is lost, the same commit is fetched again.
+ */
+export function httpSourceOf(
+  { spec, status }: Torrent,
+  secret: Readonly<Record<string, string>>,
+): HttpSource {
+  const { repository, include, exclude, endpoint } = spec.source
+  const { token, username, password = '', 'ca.crt': ca } = secret
+  const basic = username && `Basic ${Buffer.from(`${username}:${password}`).toString('base64')}`
+  const authorization = (token ? `Bearer ${token}` : basic) || undefined
+  if (repository === undefined) return { kind: 'urls', files: originFilesOf(spec.source), authorization, ca }
+  const options = originOptionsFrom(repository, (name) => secret[name])
+  const commit = status?.revision === revisionOf(spec) ? status.commit : undefined
+  return {
+    ...options,
+    kind: 'repository',
+    repository: commit === undefined ? repository : repository.replace(/(@.*)?$/, `@${commit}`),
+    include: include?.slice(),
+    exclude: exclude?.slice(),
+    endpoint: endpoint ?? options.endpoint,
+    authorization: options.authorization ?? authorization,
+    ca,
+  }
+}
 
 /** Returns what is wrong with a source, or null. The message quotes no URL, which could hold credentials. */
 export function findSourceError(source: Torrent['spec']['source']): string | null {

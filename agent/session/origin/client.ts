@@ -1,0 +1,179 @@
+// The HTTP client for one fetch from an origin. It reuses connections, applies the address policy to every hop,
+// and waits for an origin that is busy or briefly down.
+
+import type { Agent, IncomingMessage } from 'node:http'
+import { finished } from 'node:stream/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { DatasetFailure } from '@skep/wire/agent/datasets.ts'
+import type { OriginOptions } from '@skep/wire/agent/origin.ts'
+import type { AddressPolicy } from '../../network/address-policy.ts'
+import { describeFetchError, openFollowingRedirects, parseRetryAfterSeconds } from '../../network/fetch.ts'
+import { type HttpsProxy, openHttpsProxy } from '../../network/https-proxy.ts'
+
+/** A request fails if the origin sends nothing for this long. */
+const IDLE_TIMEOUT_MS = 30_000
+/** How long requests are repeated without progress while an origin is busy, or is down after it responded. */
+const PATIENCE_MS = 300_000
+/** The number of requests without progress after which any other failure is final. */
+const MAX_REQUESTS_WITHOUT_PROGRESS = 3
+const FIRST_RETRY_DELAY_MS = 500
+const MAX_RETRY_DELAY_MS = 30_000
+const MAX_RETRY_AFTER_MS = 3_600_000
+const MAX_LISTING_BYTES = 16 << 20
+
+/** A failure of the origin or of its data. The message contains no part of a URL except the host. */
+export class OriginError extends Error {
+  readonly reason: DatasetFailure['reason']
+  constructor(reason: DatasetFailure['reason'], message: string) {
+    super(message)
+    this.reason = reason
+  }
+}
+
+export type ClientOptions = Pick<OriginOptions, 'authorization' | 'ca'> & {
+  readonly addressPolicy: AddressPolicy
+  readonly userAgent: string
+  readonly signal: AbortSignal
+  /** Reports the failure after which the client waits, and null at the next response. */
+  readonly onWaiting?: (failure: string | null) => void
+}
+
+/** One exchange with the origin, which is repeated until `read` resolves. */
+export type Exchange<T> = {
+  /** Returns the headers for the next request. */
+  readonly headers?: () => Record<string, string>
+  /**
+   * Reads a response with status 2xx, 412 or 416. It calls `onData` for each chunk, with true if the chunk is
+   * progress. An `OriginError` or a file system error is final.
+   */
+  readonly read: (response: IncomingMessage, onData: (isProgress: boolean) => void) => Promise<T>
+}
+
+export class OriginClient {
+  /** Returns the URL to request instead of `url`. A source sets this if it must sign each request. */
+  sign = async (url: string): Promise<string> => url
+  private readonly options: ClientOptions
+  private readonly httpAgents: Readonly<Record<string, Agent>>
+  private readonly httpsProxy: HttpsProxy
+  private readonly respondingHosts = new Set<string>()
+  /** All requests wait until this time, from `Retry-After`. */
+  private pausedUntilMs = 0
+
+  constructor(options: ClientOptions) {
+    this.options = options
+    const agentOptions = { keepAlive: true, ...(options.ca !== undefined && { ca: options.ca }) }
+    const { network } = options.addressPolicy
+    this.httpAgents = network.createHttpAgents(agentOptions)
+    // `--proxy` and `--bind-interface` apply to every connection, so they take precedence.
+    this.httpsProxy = network.isDirect ? openHttpsProxy(process.env, agentOptions) : null
+  }
+
+  [Symbol.dispose](): void {
+    for (const agent of [...Object.values(this.httpAgents), this.httpsProxy?.agent]) agent?.destroy()
+  }
+
+  /** Sends GET requests until one succeeds. Rejects with an `OriginError`, a file system error or the signal's reason. */
+  async get<T>(url: string, { headers, read }: Exchange<T>): Promise<T> {
+    const { signal, onWaiting } = this.options
+    const { host } = new URL(url)
+    for (let failures = 0, failingSinceMs = 0; ; ) {
+      if (this.pausedUntilMs > Date.now()) await sleep(this.pausedUntilMs - Date.now(), null, { signal })
+      const idle = new AbortController()
+      const timer = setTimeout(() => idle.abort(), IDLE_TIMEOUT_MS)
+      let response: IncomingMessage | undefined
+      let isBusy = false
+      try {
+        response = await this.open(url, headers?.(), AbortSignal.any([signal, idle.signal]))
+        this.respondingHosts.add(host)
+        const status = response.statusCode!
+        isBusy = (status >= 500 && status !== 501) || status === 429 || status === 408
+        if (isBusy) throw this.pauseAsRequested(response)
+        if (status >= 300 && status !== 412 && status !== 416)
+          throw new OriginError(
+            'OriginUnreachable',
+            `cannot download from ${host}: ${describeStatus(response)}`,
+          )
+        onWaiting?.(null)
+        return await read(response, (isProgress) => {
+          timer.refresh()
+          if (isProgress) failures = 0
+        })
+      } catch (caught) {
+        signal.throwIfAborted()
+        const error = caught as NodeJS.ErrnoException
+        if (error instanceof OriginError || isFileSystemError(error)) throw error
+        const cause = idle.signal.aborted
+          ? `no data within ${IDLE_TIMEOUT_MS / 1000} s`
+          : describeFetchError(error)
+        const failure = `cannot download from ${host}: ${cause}`
+        if (failures++ === 0) failingSinceMs = Date.now()
+        const isOutage = isBusy || (error.code !== undefined && this.respondingHosts.has(host))
+        if (isOutage ? Date.now() > failingSinceMs + PATIENCE_MS : failures > MAX_REQUESTS_WITHOUT_PROGRESS)
+          throw new OriginError('OriginUnreachable', failure)
+        onWaiting?.(failure)
+      } finally {
+        clearTimeout(timer)
+        // The connection can be reused only once the body is consumed.
+        if (response?.complete) await finished(response.resume()).catch(() => {})
+        else response?.destroy()
+      }
+      await sleep(Math.min(MAX_RETRY_DELAY_MS, FIRST_RETRY_DELAY_MS * 2 ** (failures - 1)), null, { signal })
+    }
+  }
+
+  /** Returns a whole response, such as a page of a listing. */
+  fetch(url: string): Promise<Response> {
+    return this.get(url, {
+      async read(response, onData) {
+        const chunks: Buffer[] = []
+        let bytes = 0
+        for await (const chunk of response as AsyncIterable<Buffer>) {
+          onData(false)
+          chunks.push(chunk)
+          if ((bytes += chunk.length) > MAX_LISTING_BYTES)
+            throw new OriginError(
+              'InvalidSource',
+              `the listing from ${new URL(url).host} exceeds ${MAX_LISTING_BYTES} bytes; check the endpoint`,
+            )
+        }
+        return new Response(Buffer.concat(chunks), { headers: response.headers as Record<string, string> })
+      },
+    })
+  }
+
+  private async open(url: string, own: object | undefined, signal: AbortSignal): Promise<IncomingMessage> {
+    const { addressPolicy, userAgent, authorization } = this.options
+    const headers = {
+      'user-agent': userAgent,
+      'accept-encoding': 'identity',
+      ...(authorization !== undefined && { authorization }),
+      ...own,
+    }
+    const { httpAgents, httpsProxy } = this
+    const request = { addressPolicy, httpAgents, httpsProxy, headers, signal }
+    return (await openFollowingRedirects(await this.sign(url), request)).response
+  }
+
+  /** Honors `Retry-After` (RFC 9110, section 10.2.3), and returns the error that ends the request. */
+  private pauseAsRequested(response: IncomingMessage): Error {
+    const seconds = parseRetryAfterSeconds(response)
+    const untilMs =
+      seconds === null ? Date.parse(response.headers['retry-after']!) : Date.now() + seconds * 1000
+    if (untilMs > this.pausedUntilMs) this.pausedUntilMs = Math.min(untilMs, Date.now() + MAX_RETRY_AFTER_MS)
+    return new Error(describeStatus(response))
+  }
+}
+
+/** Socket errors name the calls `connect`, `read` and `write` too, so `Download` marks its own. */
+const isFileSystemError = (error: object): boolean => 'isFromDisk' in error
+
+function describeStatus({ statusCode, headers }: IncomingMessage): string {
+  const region = String(headers['x-amz-bucket-region'] ?? '').slice(0, 63)
+  const hint =
+    statusCode === 401 || statusCode === 403
+      ? '; check the name and the credentials'
+      : region !== '' && statusCode! <= 400
+        ? `; the bucket is in the region ${region}`
+        : ''
+  return `HTTP status ${statusCode}${hint}`
+}

@@ -1,0 +1,201 @@
+// Downloads one file from an HTTP(S) origin so that it can be published. A broken connection is resumed with
+// a range request (RFC 9110, section 14) if a strong entity tag shows that the file is the same. No piece
+// hash covers these bytes, so every response is checked. The digests are computed on the way.
+
+import { createHash, type Hash } from 'node:crypto'
+import { type FileHandle, open } from 'node:fs/promises'
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
+import { type OriginClient, OriginError } from './client.ts'
+
+const STRONG_ETAG = /^".{1,254}"$/
+const WRITE_BYTES = 1 << 20
+
+/** A file of a source. The optional fields are what the user, a listing or a probe says about it. */
+export type OriginFile = {
+  readonly url: string
+  /** Relative, and separated by `/`. */
+  readonly path: string
+  readonly sizeBytes?: number | undefined
+  readonly etag?: string | undefined
+  /** In lowercase hex: the SHA-256 digest of the bytes, and their object ID as a Git blob. */
+  readonly sha256?: string | undefined
+  readonly gitSha1?: string | undefined
+}
+
+export type DownloadEvents = {
+  readonly onReceived: (count: number) => void
+  readonly onWritten: (offset: number, bytes: Buffer) => void
+}
+
+export const strongEtagOf = (etag: string | undefined): string | undefined => etag?.match(STRONG_ETAG)?.[0]
+
+/** Checks that a URL can be downloaded, and adds its size and entity tag. Presigned URLs can refuse HEAD. */
+export const probe = (client: OriginClient, file: OriginFile): Promise<OriginFile> =>
+  client.get(file.url, {
+    headers: () => ({ range: 'bytes=0-0' }),
+    async read(response) {
+      const { statusCode, headers } = response
+      // An empty file has no first byte.
+      if (statusCode === 416) return { ...file, sizeBytes: 0 }
+      assertBodyIsTheFile(headers, file)
+      if (headers['content-length'] === '1') await response.toArray()
+      const size = rangeOf(statusCode!, headers)?.size ?? Number.NaN
+      return { ...file, etag: strongEtagOf(headers.etag), sizeBytes: Number.isNaN(size) ? undefined : size }
+    },
+  })
+
+/** The state of a download across its requests. After a failure, `run` can be called again. */
+export class Download {
+  writtenBytes = 0
+  /** The file as it was requested last, with the size and entity tag of the bytes on disk. */
+  file: OriginFile
+  /** Set once the file is complete and has the expected digests. */
+  sha256: string | null = null
+  private readonly storedAt: string
+  private hashes: { readonly sha256: Hash; readonly gitSha1: Hash | null } | null = null
+  private furthestBytes = 0
+
+  constructor(file: OriginFile, storedAt: string) {
+    this.file = file
+    this.storedAt = storedAt
+  }
+
+  /** Downloads the rest of the file from `url`. Rejects like `OriginClient.get`. */
+  async run(client: OriginClient, url: string, events: DownloadEvents): Promise<void> {
+    this.file = { ...this.file, url }
+    if (this.sha256 !== null) return
+    await using handle = await open(this.storedAt, 'a')
+    await client.get(url, {
+      headers: () =>
+        this.isResumable ? { range: `bytes=${this.writtenBytes}-`, 'if-range': this.file.etag! } : {},
+      read: (response, onData) => this.store(response, handle, events, onData),
+    })
+    const { sha256, gitSha1 } = this.hashes!
+    const actual = { sha256: sha256.digest('hex'), gitSha1: gitSha1?.digest('hex') }
+    const writtenBytes = this.writtenBytes
+    this.writtenBytes = 0
+    for (const [field, name] of [
+      ['sha256', 'SHA-256 digest'],
+      ['gitSha1', 'Git object ID'],
+    ] as const)
+      if (this.file[field] !== undefined && this.file[field] !== actual[field])
+        throw new OriginError(
+          'DigestMismatch',
+          `the file from ${new URL(url).host} has the ${name} ${actual[field]}, but ${this.file[field]} was expected`,
+        )
+    await handle.sync()
+    this.writtenBytes = writtenBytes
+    this.sha256 = actual.sha256
+  }
+
+  private get isResumable(): boolean {
+    return this.writtenBytes > 0 && this.file.etag !== undefined
+  }
+
+  private async store(
+    response: IncomingMessage,
+    handle: FileHandle,
+    { onReceived, onWritten }: DownloadEvents,
+    onData: (isProgress: boolean) => void,
+  ): Promise<void> {
+    const range = this.acceptResponse(response)
+    if (range.start === 0) {
+      const { gitSha1, sizeBytes } = this.file
+      // Git hashes the length first. A wrong length from the listing therefore fails the check too.
+      const git = gitSha1 === undefined ? null : createHash('sha1').update(`blob ${sizeBytes}\0`)
+      this.hashes = { sha256: createHash('sha256'), gitSha1: git }
+      this.writtenBytes = 0
+      const size = Number.isNaN(range.size) && git !== null ? sizeBytes : range.size
+      this.file = {
+        ...this.file,
+        etag: strongEtagOf(response.headers.etag),
+        sizeBytes: Number.isNaN(size) ? undefined : size,
+      }
+    }
+    // A failed write may have left a part of its bytes.
+    await onDisk(handle.truncate(this.writtenBytes))
+    const chunks: Buffer[] = []
+    let receivedBytes = this.writtenBytes
+    const flush = async (): Promise<void> => {
+      const bytes = Buffer.concat(chunks.splice(0))
+      await onDisk(handle.writeFile(bytes))
+      for (const hash of Object.values(this.hashes!)) hash?.update(bytes)
+      onWritten(this.writtenBytes, bytes)
+      this.writtenBytes += bytes.length
+    }
+    try {
+      for await (const chunk of response as AsyncIterable<Buffer>) {
+        receivedBytes += chunk.length
+        if (receivedBytes > range.end) throw this.startOver('the response is longer than its range')
+        chunks.push(chunk)
+        onData(receivedBytes > this.furthestBytes)
+        this.furthestBytes = Math.max(this.furthestBytes, receivedBytes)
+        onReceived(chunk.length)
+        if (receivedBytes >= this.writtenBytes + WRITE_BYTES) await flush()
+      }
+    } finally {
+      if (chunks.length > 0) await flush()
+    }
+    if (this.writtenBytes < range.size) throw new Error('the response ended early')
+  }
+
+  /** Returns the range of a response. Throws unless it starts the file again or continues it. */
+  private acceptResponse({ statusCode = 0, headers }: IncomingMessage) {
+    if (statusCode === 412 || statusCode === 416) throw this.startOver(`HTTP status ${statusCode}`)
+    assertBodyIsTheFile(headers, this.file)
+    const range = rangeOf(statusCode, headers)
+    if (range === null) throw this.startOver('the response has an invalid Content-Range')
+    if (!this.isResumable && range.start === 0) return range
+    const { etag, sizeBytes = range.size } = this.file
+    // SeaweedFS and rclone ignore `If-Range`, so the response itself must show that the file is the same.
+    const isSameFile = this.isResumable && headers.etag === etag
+    if (isSameFile && range.size !== sizeBytes) throw this.startOver('the length of the file has changed')
+    if (range.start > 0 && !(isSameFile && range.start === this.writtenBytes))
+      throw this.startOver('the response does not continue the file')
+    if (!('content-range' in headers) && !(isSameFile && range.size === this.file.sizeBytes))
+      throw this.startOver('the response may be only a part of the file')
+    return range
+  }
+
+  /** Makes the next request ask for the whole file, and returns the error that ends this request. */
+  private startOver(reason: string): Error {
+    this.file = { ...this.file, etag: undefined }
+    return new Error(reason)
+  }
+}
+
+/** Marks a failure as final, so that the client does not take it for a failure of the network. */
+const onDisk = (operation: Promise<void>): Promise<void> =>
+  operation.catch((error: Error) => {
+    throw Object.assign(error, { isFromDisk: true })
+  })
+
+/**
+ * Returns the byte offsets of a response's body (`end` is exclusive) and the size of the whole file. Unknown
+ * values are NaN. Returns null if the headers contradict each other.
+ */
+function rangeOf(statusCode: number, headers: IncomingHttpHeaders) {
+  const length = Number(headers['content-length'])
+  // The status does not identify a partial response: rclone sends ranges with status 200.
+  const range = headers['content-range']
+  if (range === undefined) return statusCode === 200 ? { start: 0, end: length, size: length } : null
+  const [, first, last, total] = /^bytes (\d+)-(\d+)\/(\d+)$/.exec(range) ?? []
+  const [start, end, size] = [Number(first), Number(last) + 1, Number(total)]
+  return end <= size && (Number.isNaN(length) || length === end - start) ? { start, end, size } : null
+}
+
+/** Throws if a response's body may not be the file that the user expects, unless a digest will tell. */
+function assertBodyIsTheFile(headers: IncomingHttpHeaders, { url, sha256, gitSha1 }: OriginFile): void {
+  const encoding = headers['content-encoding'] || 'identity'
+  const hasEnd = 'content-length' in headers || headers['transfer-encoding']?.toLowerCase() === 'chunked'
+  // Some S3 servers repeat `aws-chunked` from the upload, although they send plain bytes.
+  const isPlain = /^(identity|aws-chunked)$/i.test(encoding)
+  if ((isPlain && hasEnd) || (sha256 ?? gitSha1) !== undefined) return
+  const doubt = isPlain
+    ? 'the response has no length, so a broken connection would go unnoticed'
+    : `the file has the Content-Encoding ${encoding.slice(0, 40)}`
+  throw new OriginError(
+    'InvalidSource',
+    `cannot download from ${new URL(url).host}: ${doubt}; to publish the bytes as they are sent, give their SHA-256 digest`,
+  )
+}

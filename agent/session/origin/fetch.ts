@@ -1,0 +1,156 @@
+// Fetches the files of a source into a directory. It checks all URLs first, links the files that the agent
+// already has, downloads the others in parallel, and hashes their pieces on the way. After a failure, the next
+// run keeps what is provably still the origin's.
+
+import { hash } from 'node:crypto'
+import { link, rm, stat } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import type { HttpSource } from '@skep/wire/agent/datasets.ts'
+import { requireFreeSpace } from '../../storage/fs/free-space.ts'
+import { makeFolder } from '../../storage/fs/state-files.ts'
+import type { CreateTorrentOptions } from '../create/create.ts'
+import { StreamedHashes } from '../create/streamed-hashes.ts'
+import { type ClientOptions, OriginClient, OriginError } from './client.ts'
+import { Download, type OriginFile, probe } from './download.ts'
+import { listRepository } from './listing.ts'
+
+const MAX_PARALLEL_REQUESTS = 16
+/** The query parameters that signed URLs of Amazon, Google, Azure and common CDNs have. */
+const SIGNATURE_PARAMETER =
+  /^(x-(amz|goog|oss)-.*|s(ig|v|e|t|p|r|pr|k\w+)|signature|expires|policy|token|key-pair-id|awsaccesskeyid|googleaccessid)$/i
+
+/** A file that the agent already has, with the fingerprints from its fetch. */
+export type KnownFile = { readonly storedAt: string; readonly fingerprints: readonly string[] }
+
+export type FetchOptions = Omit<ClientOptions, 'authorization' | 'ca'> & {
+  /** The torrent that will be created. Unless it is a directory, the source must have one file. */
+  readonly torrent: Pick<CreateTorrentOptions, 'version' | 'pieceLengthBytes'> & {
+    readonly isDirectory: boolean
+  }
+  readonly knownFiles?: readonly KnownFile[]
+  /** Reports bytes from the origin, and the completed fraction of the source (0 if its size is unknown). */
+  readonly onBytes: (count: number, fraction: number) => void
+}
+
+export type Fetched = {
+  /** The commit of a Git repository. */
+  readonly commit: string | undefined
+  /** The fingerprints of each file, in the order of the torrent. */
+  readonly fingerprints: readonly (readonly string[])[]
+  readonly streamedHashes: StreamedHashes
+}
+
+/**
+ * Returns a short hash of the facts that identify a file's bytes: a digest, or else a strong entity tag with
+ * the size and the URL without its signature. It reveals no credentials. Returns '' without such facts.
+ */
+function fingerprintOf({ url, sizeBytes, etag, sha256, gitSha1 }: OriginFile): string {
+  let facts = sha256 ?? gitSha1
+  if (facts === undefined && etag !== undefined && sizeBytes !== undefined) {
+    const resource = new URL(url)
+    const query = [...resource.searchParams].filter(([name]) => !SIGNATURE_PARAMETER.test(name))
+    facts = JSON.stringify([resource.origin, resource.pathname, query, etag, sizeBytes])
+  }
+  return facts === undefined ? '' : hash('sha256', facts, 'base64url').slice(0, 16)
+}
+
+/** Runs a task for each file, several at a time. The first failure aborts `aborter`, and names its file. */
+async function forEachFile(
+  files: readonly OriginFile[],
+  aborter: AbortController,
+  task: (file: OriginFile, index: number) => Promise<void>,
+): Promise<void> {
+  const queue = files.entries()
+  const work = async (): Promise<void> => {
+    for (const [index, file] of queue) {
+      if (aborter.signal.aborted) return
+      await task(file, index).catch((error: Error) =>
+        aborter.abort(
+          error instanceof OriginError
+            ? new OriginError(error.reason, `${file.path}: ${error.message}`)
+            : error,
+        ),
+      )
+    }
+  }
+  await Promise.all(Array.from({ length: MAX_PARALLEL_REQUESTS }, work))
+  aborter.signal.throwIfAborted()
+}
+
+export class OriginFetch {
+  private readonly directory: string
+  /** The downloads of this and earlier runs, by path. */
+  private readonly downloads = new Map<string, Download>()
+  private linkedPaths: string[] = []
+
+  /** The files go into `directory`, which must be empty or missing. */
+  constructor(directory: string) {
+    this.directory = directory
+  }
+
+  /** Rejects with an `OriginError`, a file system error or the reason of the signal. */
+  async run(source: HttpSource, options: FetchOptions): Promise<Fetched> {
+    const { knownFiles = [], onBytes } = options
+    const aborter = new AbortController()
+    const signal = AbortSignal.any([options.signal, aborter.signal])
+    using client = new OriginClient({ ...options, ...source, signal })
+    const { commit, files } =
+      source.kind === 'urls'
+        ? { commit: undefined, files: [...source.files] as OriginFile[] }
+        : await listRepository(client, source.repository, source)
+    const knownByFingerprint = new Map(
+      knownFiles.flatMap((known) => known.fingerprints.map((one) => [one, known])),
+    )
+    const findKnown = (file: OriginFile) => knownByFingerprint.get(fingerprintOf(file))
+    if (source.kind === 'urls')
+      await forEachFile(files, aborter, async (file, index) => {
+        const known = findKnown(file)
+        files[index] =
+          known === undefined
+            ? await probe(client, file)
+            : { ...file, sizeBytes: (await stat(known.storedAt)).size }
+      })
+    const sortKeys = new Map(files.map((file) => [file, Buffer.from(file.path.replaceAll('/', '\0'))]))
+    files.sort((a, b) => Buffer.compare(sortKeys.get(a)!, sortKeys.get(b)!))
+
+    await this.discardOutdated(files)
+    const totalBytes = files.reduce((sum, file) => sum + (findKnown(file) ? 0 : (file.sizeBytes ?? 0)), 0)
+    let doneBytes = this.downloads.values().reduce((sum, { writtenBytes }) => sum + writtenBytes, 0)
+    await makeFolder(this.directory)
+    await requireFreeSpace(this.directory, totalBytes - doneBytes)
+    for (const folder of new Set(files.map(({ path }) => dirname(path))))
+      await makeFolder(join(this.directory, folder))
+
+    const streamedHashes = new StreamedHashes(files, options.torrent)
+    const fingerprints: (readonly string[])[] = []
+    await forEachFile(files, aborter, async (file, index) => {
+      const [storedAt, known] = [join(this.directory, file.path), findKnown(file)]
+      if (known !== undefined && !this.downloads.has(file.path)) {
+        this.linkedPaths.push(file.path)
+        await link(known.storedAt, storedAt)
+        fingerprints[index] = known.fingerprints
+        return
+      }
+      const download = this.downloads.getOrInsertComputed(file.path, () => new Download(file, storedAt))
+      await download.run(client, file.url, {
+        onReceived: (count) => onBytes(count, Math.min(1, (doneBytes += count) / totalBytes) || 0),
+        onWritten: (offset, bytes) => streamedHashes.add(index, offset, bytes),
+      })
+      const facts = [download.file, { ...file, sha256: download.sha256! }]
+      fingerprints[index] = [...new Set(facts.map(fingerprintOf))].filter(Boolean)
+    })
+    return { commit, fingerprints, streamedHashes }
+  }
+
+  /** Deletes what earlier runs have stored, unless it is a download of one of `files`. */
+  private async discardOutdated(files: readonly OriginFile[]): Promise<void> {
+    const wanted = new Map(files.map((file) => [file.path, fingerprintOf(file)]))
+    const outdated = this.linkedPaths.splice(0)
+    for (const [path, { file }] of this.downloads)
+      if (!wanted.get(path) || wanted.get(path) !== fingerprintOf(file)) outdated.push(path)
+    for (const path of outdated) {
+      await rm(join(this.directory, path), { force: true })
+      this.downloads.delete(path)
+    }
+  }
+}

@@ -1,0 +1,36 @@
+// Lists a repository on a Hugging Face Hub at one commit, with the Hub's digest of each file.
+
+import { datasetInfo, listFiles, modelInfo } from '@huggingface/hub'
+import { type OriginOptions, PUBLIC_HUB } from '@skep/wire/agent/origin.ts'
+import { type OriginClient, OriginError } from './client.ts'
+import { encodePath, type Listing } from './listing.ts'
+
+/** `repository` is `hf://[datasets/]OWNER/REPO[@REVISION]`. */
+export async function listHubRepository(
+  client: OriginClient,
+  repository: string,
+  { endpoint = PUBLIC_HUB }: OriginOptions,
+): Promise<Listing> {
+  const [, path, datasets, name, revision = 'main'] = /^hf:\/\/((datasets\/)?([^/]+\/[^@]+))(?:@(.+))?$/.exec(
+    repository,
+  )!
+  const hubUrl = endpoint.replace(/\/+$/, '')
+  const hub = { hubUrl, fetch: (url: unknown) => client.fetch(String(url)) }
+  const query = { ...hub, name: name!, revision, additionalFields: ['sha' as const] }
+  const { sha: commit } = await (datasets ? datasetInfo(query) : modelInfo(query))
+  if (!/^[0-9a-f]{40}$/.test(commit))
+    throw new OriginError('InvalidSource', 'the Hub did not name the commit of the revision')
+  const repo = { type: datasets ? 'dataset' : 'model', name: name! } as const
+  async function* files(): Listing['files'] {
+    for await (const file of listFiles({ ...hub, repo, revision: commit, recursive: true }))
+      if (file.type === 'file')
+        yield {
+          url: `${hubUrl}/${path}/resolve/${commit}/${encodePath(file.path)}`,
+          path: file.path,
+          sizeBytes: file.size,
+          // The object ID of a large file is that of its Git LFS pointer. A missing digest matches no file.
+          ...(file.lfs ? { sha256: String(file.lfs.oid) } : { gitSha1: String(file.oid) }),
+        }
+  }
+  return { commit, files: files() }
+}

@@ -1,0 +1,68 @@
+// Turns the listing of a repository into the files to fetch: it selects them by pattern and checks their paths.
+
+import { isValidDatasetPath } from '@skep/wire/agent/datasets.ts'
+import { MAX_FILES_PER_SOURCE, type OriginOptions } from '@skep/wire/agent/origin.ts'
+import { formatNumber } from '@skep/wire/format.ts'
+import { type OriginClient, OriginError } from './client.ts'
+import type { OriginFile } from './download.ts'
+
+/** `commit` is set for a Git repository. */
+export type Listing = { readonly commit?: string; readonly files: AsyncIterable<OriginFile> }
+
+/** The limit on files that are listed, including those that the patterns leave out. */
+const MAX_LISTED_FILES = 100 * MAX_FILES_PER_SOURCE
+
+export const encodePath = (path: string): string => path.split('/').map(encodeURIComponent).join('/')
+
+/**
+ * True if `pattern` matches the whole path, or names a folder above it. As in `hf download` and `aws s3`, `*`
+ * matches any text, including `/`. There is no backtracking, so a hostile pattern costs little.
+ */
+export function matchesPattern(path: string, pattern: string): boolean {
+  const [first, ...others] = pattern.replace(/\/$/, '/*').split('*') as [string, ...string[]]
+  const last = others.pop()
+  if (last === undefined) return `${path}/`.startsWith(`${first}/`)
+  let at = path.startsWith(first) ? first.length : Infinity
+  for (const part of others)
+    at = path.includes(part, at) ? Math.max(at, path.indexOf(part, at)) + part.length : Infinity
+  return path.endsWith(last) && at <= path.length - last.length
+}
+
+/** Returns the selected files of a repository. Rejects with an `OriginError`. */
+export async function listRepository(client: OriginClient, repository: string, options: OriginOptions) {
+  const { include = [], exclude = [] } = options
+  const invalid = (problem: string) =>
+    new OriginError('InvalidSource', `cannot fetch ${repository}: ${problem}`)
+  const files = new Map<string, OriginFile>()
+  let commit: string | undefined
+  let listedCount = 0
+  try {
+    const listing = repository.startsWith('hf:')
+      ? await (await import('./hub.ts')).listHubRepository(client, repository, options)
+      : (await import('./s3.ts')).listBucket(client, repository, options)
+    commit = listing.commit
+    for await (const file of listing.files) {
+      const matches = (pattern: string): boolean => matchesPattern(file.path, pattern)
+      if ((include.length === 0 || include.some(matches)) && !exclude.some(matches))
+        files.set(file.path, file)
+      if (!Number.isSafeInteger(file.sizeBytes) || file.sizeBytes! < 0) throw new Error('a file has no size')
+      if (files.size > MAX_FILES_PER_SOURCE || ++listedCount > MAX_LISTED_FILES)
+        throw invalid(`it has more than ${formatNumber(MAX_FILES_PER_SOURCE)} files; select fewer`)
+    }
+  } catch (error) {
+    if (error instanceof OriginError || (error as Error).name === 'AbortError') throw error
+    throw invalid(`the listing is invalid: ${(error as Error).message.split('\n')[0]}; check the endpoint`)
+  }
+  if (files.size === 0)
+    throw invalid(
+      listedCount === 0
+        ? 'it has no files'
+        : `the patterns select none of its ${formatNumber(listedCount)} files`,
+    )
+  for (const path of files.keys()) {
+    const isBelowFile = [...path.matchAll(/\//g)].some(({ index }) => files.has(path.slice(0, index)))
+    if (isBelowFile || !isValidDatasetPath(path))
+      throw invalid(`${JSON.stringify(path.slice(0, 200))} cannot be the path of a file; exclude it`)
+  }
+  return { commit, files: [...files.values()] }
+}
