@@ -58,6 +58,8 @@ test('only agent/network opens sockets to other machines', () => {
     'discovery/network-changes.ts',
     // BEP 34 lookups, which are off with an interface or a proxy.
     'discovery/tracker-records.ts',
+    // `HTTPS_PROXY`, which is ignored with an interface or a proxy.
+    'network/https-proxy.ts',
   ])
 })
 

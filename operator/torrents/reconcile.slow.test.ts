@@ -17,6 +17,7 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
+import type { ServerResponse } from 'node:http'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -32,7 +33,7 @@ import {
   writeNetworkKey,
 } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { Origin } from '@skep/testing/origin.ts'
+import { HUB_COMMIT, Origin, serveHubRepository } from '@skep/testing/origin.ts'
 import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import type { Torrent, TorrentStatus } from '../api/types.ts'
 import { TAKEOVER_DELAY_MS } from '../plan/torrents/publisher.ts'
@@ -174,7 +175,8 @@ test('a Torrent reaches the selected nodes, reuses data in new versions and foll
     'the new node has the files',
     () => cluster.getTorrent('model')!.status!.readyNodes === 3,
   )
-  assert.equal(origin.sentBytes, sizeBytes)
+  // Each URL is first checked with a request for one byte.
+  assert.equal(origin.sentBytes, sizeBytes + 3)
 
   const edited = Buffer.from(index).fill(7, 500_000, 501_000)
   origin.serve('/index', edited)
@@ -316,6 +318,47 @@ test('a full disk is reported for its node, which completes when there is space 
   }
 })
 
+test('a Hub repository shows its commit, and a failed attempt keeps its files', async (t) => {
+  const hub = await Origin.start()
+  t.after(() => hub.close())
+  const files = {
+    'config.json': Buffer.from('{}'),
+    'onnx/a.bin': randomBytes(1 << 20),
+    z: randomBytes(1 << 20),
+  }
+  const endpoint = serveHubRepository(hub, origin, 'acme/model', { ...files, 'README.md': randomBytes(9) })
+  const serveHub = hub.intercept
+  const lastResponse = Promise.withResolvers<ServerResponse>()
+  hub.intercept = (request, response) => {
+    if (request.headers.authorization !== 'Bearer hf_token') return !!response.writeHead(401).end()
+    if (!request.url!.endsWith('/z')) return serveHub(request, response)
+    lastResponse.resolve(response)
+    return true
+  }
+  cluster.putSecret('hub', { HF_TOKEN: 'hf_token' })
+  const source = { repository: 'hf://acme/model', endpoint, exclude: ['*.md'], credentialsSecretName: 'hub' }
+  cluster.putTorrent('hub', { source })
+  await reconcileUntil('half is fetched', () => cluster.getTorrent('hub')!.status?.progress === '50%')
+  hub.intercept = serveHub
+  ;(await lastResponse.promise).writeHead(404).end()
+  await waitForReason('hub', 'OriginUnreachable')
+  const status = await waitForReason('hub', 'Distributed')
+  assert.deepEqual([status.commit, status.originBytes], [HUB_COMMIT, (2 << 20) + 2])
+  assertFiles(agents.keys(), 'hub/current', files)
+  await deleteTorrent('hub')
+})
+
+test('a file that was damaged unnoticed does not reach the next version', async () => {
+  const bytes = randomBytes(1 << 20)
+  const source = { urls: [origin.serve('/reused', bytes)] }
+  await distribute('reused', { source })
+  // The next fetch starts before the agent's periodic check of its files.
+  writeFileSync(pathOn('a', 'reused/current/reused'), 'damaged', { flag: 'r+' })
+  await distribute('reused', { source: { urls: [...source.urls, origin.serve('/new', bytes)] } })
+  assertFiles(agents.keys(), 'reused/current', { reused: bytes, new: bytes })
+  await deleteTorrent('reused')
+})
+
 test('another agent takes over from a dead publisher, and credentials are stored on no node', async () => {
   const bytes = randomBytes(1 << 20)
   cluster.putSecret('origin', { token: 'origin-password\n' })
@@ -323,7 +366,7 @@ test('another agent takes over from a dead publisher, and credentials are stored
   let requests = 0
   origin.intercept = ({ headers }, response) => {
     if (headers.authorization !== 'Bearer origin-password') return Boolean(response.writeHead(401).end())
-    if (++requests > 1) return false
+    if (headers.range === 'bytes=0-0' || ++requests > 1) return false
     response
       .writeHead(200, { 'content-length': bytes.length })
       .write(bytes.subarray(0, 1000), () => stalled.resolve())

@@ -303,7 +303,7 @@ export class Dataset {
     signal.throwIfAborted()
     await this.files.createDirectories()
     const update = (change: Partial<DatasetFetchRow>): void => void (fetch.row = { ...fetch.row, ...change })
-    const { commit, ...fetched } = await fetchSource(source, path, {
+    const { commit, checkReusedFiles, ...fetched } = await fetchSource(source, path, {
       session,
       versions: this.completeVersions,
       originFetch: (this.originFetch ??= new OriginFetch(path)),
@@ -316,6 +316,7 @@ export class Dataset {
     const fields = { version: 'hybrid', private: true, includeHiddenFiles: true, ...fetched } as const
     const created = await createTorrent({ ...fields, path, hashPool, signal })
     if (!created.ok) throw new OriginError('InvalidSource', created.reason.replace(path, 'the source'))
+    await checkReusedFiles?.(created.metainfo)
     const infoHash = created.metainfo.infoHashV1!.toHex()
     await this.enqueue(async () => {
       signal.throwIfAborted()

@@ -6,13 +6,14 @@ import { dirname, join, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatasetSource } from '@skep/wire/agent/datasets.ts'
 import { decode } from '@skep/wire/bittorrent/bencode.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import * as v from 'valibot'
 import { hostPortOf } from '../../network/address-policy.ts'
 import { makeFolder } from '../../storage/fs/state-files.ts'
 import type { SessionContext } from '../context.ts'
 import { OriginError } from '../origin/client.ts'
-import type { Fetched, FetchOptions, KnownFile, OriginFetch } from '../origin/fetch.ts'
+import type { Fetched, FetchOptions, OriginFetch } from '../origin/fetch.ts'
 import type { Session } from '../session.ts'
 import { resolveTorrentSource, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from '../sources.ts'
 import type { TorrentHandle } from '../torrent-handle.ts'
@@ -44,31 +45,42 @@ export async function fetchSource(
   source: DatasetSource,
   target: string,
   context: FetchContext,
-): Promise<Partial<Fetched> & { comment?: string }> {
+): Promise<Partial<Fetched> & { comment?: string; checkReusedFiles?: (created: Contents) => Promise<void> }> {
   const { context: sessionContext } = context.session
   await makeFolder(dirname(target))
   if (source.kind === 'magnet' || source.kind === 'torrent') {
     await fetchTorrent(await resolveTorrentSource(source, sessionContext), target, context)
     return {}
   }
+  const knownFiles = (await Promise.all(context.versions.map(knownFilesOf))).flat()
   const fetched = await context.originFetch.run(source, {
     ...context,
     addressPolicy: sessionContext.datasetAccess.originPolicy,
     userAgent: sessionContext.userAgent,
     torrent: { version: 'hybrid', isDirectory: true },
-    knownFiles: (await Promise.all(context.versions.map(knownFilesOf))).flat(),
+    knownFiles,
   })
-  return { ...fetched, comment: JSON.stringify(fetched.fingerprints) }
+  // A reused file is hashed from the disk, where it may have been damaged since its last check.
+  const checkReusedFiles = async ({ files }: Contents): Promise<void> => {
+    const created = files.filter(({ padding }) => !padding)
+    for (const [index, knownIndex] of fetched.reusedFiles) {
+      const { file, path, version } = knownFiles[knownIndex]!
+      if (file.piecesRoot?.toHex() === created[index]!.piecesRoot?.toHex()) continue
+      await version.requestRecheck()
+      throw new Error(`this node's copy of ${path} is damaged, so it is not reused`)
+    }
+  }
+  return { ...fetched, comment: JSON.stringify(fetched.fingerprints), checkReusedFiles }
 }
 
-async function knownFilesOf(version: TorrentHandle): Promise<KnownFile[]> {
+async function knownFilesOf(version: TorrentHandle) {
   const decoded = decode((await version.torrentFile()).bytes, STORED_TORRENT_PARSE_LIMITS)
   const comment = decoded.ok && decoded.value instanceof Map ? decoded.value.get('comment') : undefined
   const text = comment instanceof Uint8Array ? Buffer.from(comment).toString() : ''
   const parsed = v.safeParse(commentSchema, text)
   const files = await storedFilesOf(version)
   if (!parsed.success || parsed.output.length !== files.length) return []
-  return files.map(({ storedAt }, i) => ({ storedAt, fingerprints: parsed.output[i]! }))
+  return files.map((file, i) => ({ ...file, version, fingerprints: parsed.output[i]! }))
 }
 
 /** Downloads an external torrent, moves its files to `target` and leaves its swarm. */

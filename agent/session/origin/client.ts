@@ -122,7 +122,7 @@ export class OriginClient {
   }
 
   /** Returns a whole response, such as a page of a listing. */
-  fetch(url: string): Promise<Response> {
+  getWhole(url: string): Promise<Response> {
     return this.get(url, {
       async read(response, onData) {
         const chunks: Buffer[] = []

@@ -37,6 +37,8 @@ export type Fetched = {
   readonly commit: string | undefined
   /** The fingerprints of each file, in the order of the torrent. */
   readonly fingerprints: readonly (readonly string[])[]
+  /** The index in `knownFiles` of each file that was not downloaded, by its index in the torrent. */
+  readonly reusedFiles: ReadonlyMap<number, number>
   readonly streamedHashes: StreamedHashes
 }
 
@@ -99,7 +101,7 @@ export class OriginFetch {
         ? { commit: undefined, files: [...source.files] as OriginFile[] }
         : await listRepository(client, source.repository, source)
     const knownByFingerprint = new Map(
-      knownFiles.flatMap((known) => known.fingerprints.map((one) => [one, known])),
+      knownFiles.flatMap((known, index) => known.fingerprints.map((one) => [one, { ...known, index }])),
     )
     const findKnown = (file: OriginFile) => knownByFingerprint.get(fingerprintOf(file))
     if (source.kind === 'urls')
@@ -123,12 +125,14 @@ export class OriginFetch {
 
     const streamedHashes = new StreamedHashes(files, options.torrent)
     const fingerprints: (readonly string[])[] = []
+    const reusedFiles = new Map<number, number>()
     await forEachFile(files, aborter, async (file, index) => {
       const [storedAt, known] = [join(this.directory, file.path), findKnown(file)]
       if (known !== undefined && !this.downloads.has(file.path)) {
         this.linkedPaths.push(file.path)
         await link(known.storedAt, storedAt)
         fingerprints[index] = known.fingerprints
+        reusedFiles.set(index, known.index)
         return
       }
       const download = this.downloads.getOrInsertComputed(file.path, () => new Download(file, storedAt))
@@ -136,10 +140,10 @@ export class OriginFetch {
         onReceived: (count) => onBytes(count, Math.min(1, (doneBytes += count) / totalBytes) || 0),
         onWritten: (offset, bytes) => streamedHashes.add(index, offset, bytes),
       })
-      const facts = [download.file, { ...file, sha256: download.sha256! }]
+      const facts = [download.file, { ...download.file, sha256: file.sha256 ? undefined : download.sha256! }]
       fingerprints[index] = [...new Set(facts.map(fingerprintOf))].filter(Boolean)
     })
-    return { commit, fingerprints, streamedHashes }
+    return { commit, fingerprints, reusedFiles, streamedHashes }
   }
 
   /** Deletes what earlier runs have stored, unless it is a download of one of `files`. */

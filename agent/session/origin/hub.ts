@@ -15,7 +15,7 @@ export async function listHubRepository(
     repository,
   )!
   const hubUrl = endpoint.replace(/\/+$/, '')
-  const hub = { hubUrl, fetch: (url: unknown) => client.fetch(String(url)) }
+  const hub = { hubUrl, fetch: (url: unknown) => client.getWhole(String(url)) }
   const query = { ...hub, name: name!, revision, additionalFields: ['sha' as const] }
   const { sha: commit } = await (datasets ? datasetInfo(query) : modelInfo(query))
   if (!/^[0-9a-f]{40}$/.test(commit))

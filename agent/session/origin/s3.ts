@@ -42,7 +42,7 @@ export function listBucket(
   async function* files(): Listing['files'] {
     for (let token = ''; ; ) {
       const after = token && `&continuation-token=${encodeURIComponent(token)}`
-      const response = await client.fetch(
+      const response = await client.getWhole(
         `${base}/?list-type=2&prefix=${encodeURIComponent(prefix!)}${after}`,
       )
       const page = parseXml(await response.text()).root

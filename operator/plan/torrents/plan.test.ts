@@ -129,6 +129,20 @@ test('a failed fetch is retried on the next agent with backoff, and is one event
   }
 })
 
+test('the status shows the progress of a fetch, and the failure that the publisher waits out', () => {
+  const run = new Reconciles(NEW_TORRENT)
+  run.plan(0, agent('a'), agent('b'))
+  const { status } = run.plan(
+    0,
+    run.publisher({ progress: 0.42, waitingAfter: 'HTTP status 503' }),
+    agent('b'),
+  )
+  assert.equal(status.progress, '42%')
+  assert.partialDeepStrictEqual(status.conditions, [
+    { reason: 'OriginUnreachable', message: 'HTTP status 503 (on a, which keeps trying)' },
+  ])
+})
+
 test('while a new version is fetched, the Torrent is not ready and new nodes get the old version', () => {
   const run = new Reconciles({ ...PUBLISHED, spec: { ...SPEC, version: '2' } })
   const plan = run.plan(0, agent('a'), agent('b', READY))
