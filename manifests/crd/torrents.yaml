@@ -90,6 +90,38 @@ spec:
                   description: Where one agent fetches the files. A change creates a new version.
                   type: object
                   properties:
+                    repository:
+                      description: hf://OWNER/REPO[@REVISION] or hf://datasets/OWNER/REPO[@REVISION] on a Hugging Face Hub, or
+                        s3://BUCKET/PREFIX.
+                      type: string
+                      minLength: 1
+                      maxLength: 4096
+                      pattern: ^(hf://(datasets/)?\w[\w.-]*/\w[\w.-]*(@\S+)?|s3://[a-z0-9][a-z0-9._-]+(/.*)?)$
+                    include:
+                      description: Patterns for the files to take from the repository. * matches any text, including /. Defaults to
+                        all files.
+                      type: array
+                      items:
+                        type: string
+                        minLength: 1
+                        maxLength: 1024
+                      x-kubernetes-list-type: atomic
+                      maxItems: 100
+                    exclude:
+                      description: Patterns for the files of the repository to leave out.
+                      type: array
+                      items:
+                        type: string
+                        minLength: 1
+                        maxLength: 1024
+                      x-kubernetes-list-type: atomic
+                      maxItems: 100
+                    endpoint:
+                      description: URL of the Hub or the S3 server. Defaults to the public Hub, or to Amazon S3.
+                      type: string
+                      minLength: 1
+                      maxLength: 4096
+                      pattern: ^https?://[^\s?#@]+$
                     urls:
                       description: "HTTP(S) URLs, one per file. A file is named after the last segment of its URL's path. To choose
                         another path, append it as a fragment, such as #onnx/model.onnx."
@@ -108,8 +140,9 @@ spec:
                         type: string
                         pattern: ^[0-9a-fA-F]{64}$
                     credentialsSecretName:
-                      description: A Secret in the same namespace with the entry token (a bearer token), or username and password.
-                        Only the publishing agent receives it, and sends it with the request for each of urls.
+                      description: A Secret in the same namespace, which only the publishing agent receives. Its entries are token
+                        (a bearer token), or username and password, or the usual HF_ or AWS_ variables, and
+                        optionally ca.crt.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
@@ -135,13 +168,18 @@ spec:
                           type: string
                           maxLength: 253
                   x-kubernetes-validations:
-                    - rule: "[has(self.urls), has(self.magnet), has(self.torrentSecret)].exists_one(isSet, isSet)"
-                      message: spec.source requires exactly one of urls, magnet and torrentSecret
-                    - rule: has(self.urls) || !(has(self.sha256) || has(self.credentialsSecretName))
-                      message: spec.source.sha256 and spec.source.credentialsSecretName apply only to urls
+                    - rule: "[has(self.repository), has(self.urls), has(self.magnet), has(self.torrentSecret)].exists_one(isSet,
+                        isSet)"
+                      message: spec.source requires exactly one of repository, urls, magnet and torrentSecret
+                    - rule: has(self.urls) || !has(self.sha256)
+                      message: spec.source.sha256 applies only to urls
+                    - rule: has(self.repository) || !(has(self.include) || has(self.exclude) || has(self.endpoint))
+                      message: spec.source.include, exclude and endpoint apply only to a repository
+                    - rule: has(self.repository) || has(self.urls) || !has(self.credentialsSecretName)
+                      message: spec.source.credentialsSecretName applies only to a repository or to urls
                 version:
-                  description: Any text. Change it to fetch the source again, after the content behind a URL or in torrentSecret
-                    has changed.
+                  description: Any text. Change it to fetch the source again, after the content of a repository, behind a URL or
+                    in torrentSecret has changed.
                   type: string
                   maxLength: 253
                 nodeSelector:
@@ -192,6 +230,9 @@ spec:
                 revision:
                   description: Digest of the source that infoHash was published from.
                   type: string
+                commit:
+                  description: The commit of the Hub repository that infoHash was published from.
+                  type: string
                 sizeBytes:
                   description: Size of the files.
                   type: integer
@@ -209,7 +250,7 @@ spec:
                   type: integer
                   format: int64
                 progress:
-                  description: Mean progress of those agents, such as "42%".
+                  description: Progress of the fetch from the origin, and then the mean progress of those agents, such as "42%".
                   type: string
                 originBytes:
                   description: Bytes that the origin has sent for this version, in all attempts.

@@ -174,7 +174,7 @@ test('a busy origin is asked again after Retry-After, and no file is downloaded 
     if (Date.now() < notBeforeMs - 100) earlyCount++
     if (statuses.length === 0) return false
     notBeforeMs = Date.now() + 1000
-    return Boolean(response.writeHead(statuses.shift()!, { 'retry-after': 1 }).end())
+    return Boolean(response.writeHead(statuses.shift()!, { 'retry-after': '1' }).end())
   }
   const [fetch, reasons] = [await newFetch(t, ...urls), new Set<string | null>()]
   await fetch.run(sourceOf(urls), { onWaiting: (reason) => reasons.add(reason?.slice(-3) ?? null) })

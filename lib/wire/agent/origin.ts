@@ -9,7 +9,7 @@ export const MAX_PATTERNS = 100
 export const PUBLIC_HUB = 'https://huggingface.co'
 
 /** `hf://[datasets/]OWNER/REPO[@REVISION]` or `s3://BUCKET[/PREFIX]`. The Kubernetes API checks it too. */
-export const REPOSITORY_PATTERN =
+const REPOSITORY_PATTERN =
   /^(hf:\/\/(datasets\/)?\w[\w.-]*\/\w[\w.-]*(@\S+)?|s3:\/\/[a-z0-9][a-z0-9._-]+(\/.*)?)$/
 export const repositorySchema = v.pipe(
   textSchema,
