@@ -128,6 +128,23 @@ export const unpackDebianPackages = (name: string, packages: readonly string[]):
     for (const file of readdirSync(folder)) run('dpkg-deb', '--extract', file, '.')
   })
 
+function findDebianMirror(): string {
+  const format = ['indextargets', '--no-release-info', '--format', '$(REPO_URI)']
+  const mirror = /^\S+\/debian\/$/m.exec(execFileSync('apt-get', format, { encoding: 'utf8' }))?.[0]
+  if (mirror === undefined) throw new Error('cannot download Debian packages: APT has no Debian mirror')
+  return mirror
+}
+
+/** Installs a minimal Debian 12 with the libraries that Node.js needs, and returns its root. */
+export const bootstrapDebian = (): Promise<string> =>
+  getOrCreateCachedFolder('debian-12-root', async (folder) => {
+    runBuildTool(
+      'debootstrap',
+      ['--variant=minbase', '--include=libatomic1', 'bookworm', folder, findDebianMirror()],
+      {},
+    )
+  })
+
 /**
  * Unpacks Transmission 4 and all its libraries from Debian 13, so that it also runs on an older Debian.
  * Returns the command that starts `transmission-cli`.
@@ -136,10 +153,7 @@ export async function unpackTransmission4(): Promise<string[]> {
   const root = await getOrCreateCachedFolder('transmission-debian-13', async (folder) => {
     const apt = join(folder, 'apt')
     for (const name of ['lists', 'archives']) mkdirSync(join(apt, name, 'partial'), { recursive: true })
-    const format = ['indextargets', '--no-release-info', '--format', '$(REPO_URI)']
-    const mirror = /^\S+\/debian\/$/m.exec(execFileSync('apt-get', format, { encoding: 'utf8' }))?.[0]
-    if (mirror === undefined) throw new Error('cannot download Transmission 4: APT has no Debian mirror')
-    writeFileSync(join(apt, 'sources.list'), `deb ${mirror} trixie main\n`)
+    writeFileSync(join(apt, 'sources.list'), `deb ${findDebianMirror()} trixie main\n`)
     // With an empty list of installed packages, APT downloads every dependency.
     writeFileSync(join(apt, 'status'), '')
     const options = [

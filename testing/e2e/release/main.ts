@@ -8,16 +8,18 @@ import {
   cpSync,
   globSync,
   mkdirSync,
+  mkdtempSync,
   readFileSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
-import { runProgram } from '@skep/testing/harness/processes.ts'
-import { runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { hasProgram, runProgram } from '@skep/testing/harness/processes.ts'
+import { print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { requireKubeTools } from '@skep/testing/tools/kube.ts'
+import { bootstrapDebian, installPackages } from '@skep/testing/tools/packages.ts'
 import { renderChart } from '../../../tools/chart/manifests.ts'
 import type { ImageConfig } from '../../../tools/release/archive.ts'
 import { buildRelease, FILE_NAMES } from '../../../tools/release/main.ts'
@@ -170,17 +172,18 @@ async function testLibrary(all: Installations): Promise<void> {
 }
 
 /** Runs the image as a container engine would: with its own configuration, and a read-only root. */
-async function testImage(all: Installations): Promise<string> {
-  const folder = join(all.folder, 'image')
+async function testImage(all: Installations, archive = join(all.dist, FILE_NAMES.image)): Promise<string> {
+  const folder = mkdtempSync(join(all.folder, 'image-'))
+  chmodSync(folder, 0o755)
   mkdirSync(join(folder, 'root'), { recursive: true })
-  await run(['tar', '-xf', join(all.dist, FILE_NAMES.image)], folder)
+  await run(['tar', '-xf', archive], folder)
   const readJson = (name: string) => JSON.parse(readFileSync(join(folder, name), 'utf8'))
   const [{ Config, Layers }] = readJson('manifest.json') as [{ Config: string; Layers: string[] }]
   for (const layer of Layers) await run(['tar', '-xf', layer, '-C', 'root'], folder)
   const size = await all.sizeOf(join(folder, 'root'))
   const { Entrypoint, Env, User, WorkingDir } = readJson(Config).config as ImageConfig
   const [uid, gid] = User.split(':')
-  const mounts = `mkdir root/proc root/dev; mount --bind root root; mount --bind root/data root/data
+  const mounts = `mkdir -p root/proc root/dev; mount --bind root root; mount --bind root/data root/data
     mount -t proc proc root/proc; mount --rbind /dev root/dev; mount -o remount,bind,ro root`
   const enter = ['unshare', '--root=root', `--wd=${WorkingDir}`, `--setuid=${uid}`, `--setgid=${gid}`]
   const env = Object.fromEntries(
@@ -188,6 +191,46 @@ async function testImage(all: Installations): Promise<string> {
   )
   await smokeTest([...enter, ...Entrypoint], folder, env, mounts)
   return size
+}
+
+/** Builds the Dockerfile without a registry. Debian with this Node.js and npm stands in for `node:26-slim`. */
+async function testDockerfile(all: Installations): Promise<string> {
+  installPackages(
+    ['buildah', 'debootstrap'].filter((name) => !hasProgram(name)),
+    print,
+  )
+  const storage = ['--storage-driver=vfs', `--root=${all.folder}/images`, `--runroot=${all.folder}/run`]
+  const buildah = async (...args: string[]) => (await run(['buildah', ...storage, ...args], ROOT)).trim()
+  const base = await buildah('from', 'scratch')
+  const root = await buildah('mount', base)
+  await run(['cp', '-a', `${await bootstrapDebian()}/.`, root], ROOT)
+  chmodSync(root, 0o755)
+  cpSync(process.execPath, join(root, 'usr/local/bin/node'))
+  cpSync(join(process.env.npm_execpath!, '../..'), join(root, 'usr/local/lib/npm'), {
+    recursive: true,
+    dereference: true,
+  })
+  symlinkSync('../lib/npm/bin/npm-cli.js', join(root, 'usr/local/bin/npm'))
+  const { NODE_EXTRA_CA_CERTS: certificates } = process.env
+  if (certificates) cpSync(certificates, join(root, 'etc/extra-ca.pem'), { dereference: true })
+  const registry = (await run(['npm', 'config', 'get', 'registry'], ROOT)).trim()
+  const env = [
+    `PATH=/usr/local/bin:${SYSTEM_PATH}`,
+    `npm_config_registry=${registry}`,
+    ...(certificates ? ['NODE_EXTRA_CA_CERTS=/etc/extra-ca.pem'] : []),
+  ]
+  await buildah('config', ...env.map((line) => `--env=${line}`), base)
+  await buildah('commit', base, 'localhost/node')
+  const archive = join(all.folder, 'dockerfile.tar')
+  const flags = [
+    '--isolation=chroot',
+    '--format=docker',
+    '--build-arg=NODE=localhost/node',
+    '--tag=localhost/skep',
+  ]
+  await buildah('build', ...flags, '.')
+  await buildah('push', 'localhost/skep', `docker-archive:${archive}`)
+  return testImage(all, archive)
 }
 
 /** The `kube` suite installs the charts' sources, so the packages must render the same objects. */
@@ -204,7 +247,7 @@ async function testCharts(all: Installations): Promise<void> {
     }
 }
 
-async function testRelease(suite: Suite, options: { dist?: string }): Promise<unknown> {
+async function testRelease(suite: Suite, options: { dist?: string; full?: true }): Promise<unknown> {
   if (!canCreateNamespaces()) {
     reportMissingPrerequisite('root', 'the release suite needs Linux namespaces')
     return 'skipped'
@@ -223,13 +266,13 @@ async function testRelease(suite: Suite, options: { dist?: string }): Promise<un
   await suite.scenario('the package runs with npx', () => testNpx(all))
   await suite.scenario("the library's examples compile and run in an empty project", () => testLibrary(all))
   await suite.scenario('the image runs with a read-only root', () => testImage(all))
+  if (options.full) await suite.scenario("the Dockerfile's image builds and runs", () => testDockerfile(all))
   return suite.scenario('the packaged charts render as their sources do', () => testCharts(all))
 }
 
 await runSuite(
-  suiteCommand(
-    'release',
-    'Build the release, then install and start each artifact. Needs Linux and root.',
-  ).option('--dist <folder>', 'Test the artifacts that npm run release has written to this folder.'),
+  suiteCommand('release', 'Build the release, then install and start each artifact. Needs Linux and root.')
+    .option('--dist <folder>', 'Test the artifacts that npm run release has written to this folder.')
+    .option('--full', 'Also build the Dockerfile with buildah.'),
   { run: testRelease },
 )
