@@ -31,7 +31,7 @@ http.createServer(({ url, headers }, response) => {
   const outputLength = url.endsWith('.json') ? ${CONFIG_BYTES} : ${MODEL_BYTES}
   const etag = JSON.stringify(url)
   if (url.startsWith('/private/') && headers.authorization !== 'Bearer sesame') return response.writeHead(401).end()
-  if (headers['if-none-match'] === etag) return response.writeHead(304).end()
+  if (headers.range === 'bytes=0-0') return response.writeHead(206, { etag, 'content-range': 'bytes 0-0/' + outputLength }).end('x')
   console.log(url)
   response.writeHead(200, { etag, 'content-length': outputLength })
   if (url.startsWith('/private/') && !hasStalled) return void (hasStalled = response.write('x') || true)
