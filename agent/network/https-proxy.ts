@@ -4,8 +4,8 @@ import type { AgentOptions } from 'node:http'
 import { Agent } from 'node:https'
 
 /**
- * Returns an agent that tunnels through the proxy with CONNECT, or null if there is no proxy. `covers` is false
- * for plain HTTP, and for the domains and addresses in `NO_PROXY`.
+ * Returns an agent that tunnels through the proxy with CONNECT, or null if there is no proxy. `covers` is
+ * false for plain HTTP, and for the domains and addresses in `NO_PROXY`.
  */
 export function openHttpsProxy(env: NodeJS.ProcessEnv, options: AgentOptions) {
   const url = env.https_proxy || env.HTTPS_PROXY

@@ -278,6 +278,8 @@ export class TorrentHandle {
       this.record.completedAt !== null &&
       this.record.completedEvent !== 'waiting' &&
       !this.hasTemporaryPaths &&
+      // Waking would hash a dataset again after each pod that has linked its files.
+      this.record.datasetRole === null &&
       // The agent keeps dialing a pinned peer.
       !Object.values(this.record.peers).some(({ priority }) => priority === 'pin') &&
       (this.runningTorrent?.isIdleSeed ?? this.phase === STOPPED)

@@ -3,11 +3,9 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
-import { connect } from 'node:net'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
-import { encodeHandshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import { NotificationDetector } from '../api/push/events.ts'
 import { UtpEndpoint } from '../network/transport/utp.ts'
 import { createTorrent } from '../session/create/create.ts'
@@ -23,7 +21,7 @@ const TIMEOUT_MS = 20_000
 /** Returns a session that has gone straight to a dormant torrent after a restart. */
 async function startDormantSeed(
   t: TestContext,
-  { beforeRestart = async (_path: string) => {}, config = {} as Partial<AgentConfig>, fields = {} } = {},
+  { beforeRestart = async (_path: string) => {}, config = {} as Partial<AgentConfig> } = {},
 ) {
   const dir = await makeTempDir(t)
   const torrent = testTorrent('film', randomBytes(3 * PIECE_BYTES))
@@ -32,7 +30,7 @@ async function startDormantSeed(
   await mkdir(folder)
   await writeFile(join(folder, 'film'), torrent.data)
   const first = await startTestSession(dir)
-  await first.session.add(source, { folder, ...fields })
+  await first.session.add(source, { folder })
   await until('the torrent is dormant', TIMEOUT_MS, () => first.session.indexes.awake.size === 0)
   await first.stop()
   await beforeRestart(join(folder, 'film'))
@@ -43,11 +41,11 @@ async function startDormantSeed(
 }
 
 /** Starts a download of the seed's torrent in another session. */
-async function startLeecher(t: TestContext, seed: Seed, config: Partial<AgentConfig> = {}, fields = {}) {
+async function startLeecher(t: TestContext, seed: Seed, config: Partial<AgentConfig> = {}) {
   assert.equal(seed.session.indexes.awake.size, 0)
   const dir = await makeTempDir(t)
   const { session } = await startTestSession(dir, config)
-  const { infoHash } = await session.add(seed.source, { folder: join(dir, 'files'), ...fields })
+  const { infoHash } = await session.add(seed.source, { folder: join(dir, 'files') })
   const handle = session.requireTorrent(infoHash)
   await handle.startOrStopAsConfigured()
   const untilDownloaded = async (): Promise<void> => {
@@ -94,21 +92,21 @@ test('an announce on the local network wakes a dormant torrent', async (t) => {
   await (await startLeecher(t, await startDormantSeed(t, { config }), config)).untilDownloaded()
 })
 
-test('a dormant version of a dataset responds in its secret swarm, and only to the cluster', async (t) => {
-  const controlTokenFile = join(await makeTempDir(t), 'token')
-  await writeFile(controlTokenFile, 'a'.repeat(32))
-  const [config, fields] = [{ controlTokenFile }, { datasetRole: 'version' }]
-  const seed = await startDormantSeed(t, { config, fields })
-  const leecher = await startLeecher(t, seed, config, fields)
-  const { address, port } = endpointOf(seed)
-  const outsider = connect(port, address).on('error', () => {})
-  const flags = { fast: true, extended: true, dht: false, v2: false }
-  outsider.write(encodeHandshake({ infoHash: seed.handle.infoHashes[0]!, peerId: randomBytes(20), ...flags }))
-  assert.deepEqual(await outsider.toArray(), [])
-  assert.equal(seed.session.indexes.awake.size, 0)
-  for (const { session } of [seed, leecher]) session.context.datasetAccess.setClusterPeers([address])
-  leecher.handle.connectToPeers([{ address, port }])
-  await leecher.untilDownloaded()
+test('a version of a dataset stays open after a restart', async (t) => {
+  const dir = await makeTempDir(t)
+  const config = { controlTokenFile: join(dir, 'token') }
+  await writeFile(config.controlTokenFile, 'a'.repeat(32))
+  const torrent = testTorrent('film', randomBytes(PIECE_BYTES))
+  await writeFile(join(dir, 'film'), torrent.data)
+  for (const isRestart of [false, true]) {
+    const { session, stop } = await startTestSession(join(dir, 'agent'), config)
+    if (!isRestart)
+      await session.add(readTorrent(torrent.torrentFileBytes), { folder: dir, datasetRole: 'version' })
+    const handle = session.requireTorrent(torrent.infoHash)
+    await until('the version is seeded', TIMEOUT_MS, () => handle.toStatusRow().state === 'seeding')
+    assert.equal(handle.wasLastDormant, false)
+    await stop()
+  }
 })
 
 test('the DHT wakes a dormant torrent only for a peer that is new, and not the agent itself', async (t) => {

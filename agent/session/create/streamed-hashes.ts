@@ -27,7 +27,7 @@ export class StreamedHashes {
   private readonly version: TorrentVersion
   /** Null if the layout cannot be known in advance. */
   private readonly layout: FileLayout | null = null
-  /** For each file: its index in the layout, and the offset of its next bytes, or NaN after a gap or a restart. */
+  /** Each file's index in the layout, and the offset of its next bytes, or NaN after a gap or a restart. */
   private readonly files: { readonly index: number; nextOffset: number }[] = []
   private readonly hashes = new Map<number, Uint8Array>()
   private readonly pending = new Map<number, PendingPiece>()
@@ -53,7 +53,7 @@ export class StreamedHashes {
     )
   }
 
-  /** Takes bytes that were written to the file with this index in `files`. They must not change afterwards. */
+  /** Takes bytes that were written to the file with this index in `files`. They must not change later. */
   add(fileNumber: number, offset: number, bytes: Buffer): void {
     const { layout } = this
     const file = this.files[fileNumber]

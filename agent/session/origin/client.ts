@@ -1,5 +1,5 @@
-// The HTTP client for one fetch from an origin. It reuses connections, applies the address policy to every hop,
-// and waits for an origin that is busy or briefly down.
+// The HTTP client for one fetch from an origin. It reuses connections, applies the address policy to every
+// hop, and waits for an origin that is busy or briefly down.
 
 import type { Agent, IncomingMessage } from 'node:http'
 import { finished } from 'node:stream/promises'
@@ -72,7 +72,10 @@ export class OriginClient {
     for (const agent of [...Object.values(this.httpAgents), this.httpsProxy?.agent]) agent?.destroy()
   }
 
-  /** Sends GET requests until one succeeds. Rejects with an `OriginError`, a file system error or the signal's reason. */
+  /**
+   * Sends GET requests until one succeeds. Rejects with an `OriginError`, a file system error or the reason
+   * of the signal.
+   */
   async get<T>(url: string, { headers, read }: Exchange<T>): Promise<T> {
     const { signal, onWaiting } = this.options
     const { host } = new URL(url)

@@ -1,6 +1,6 @@
 // Fetches the files of a source into a directory. It checks all URLs first, links the files that the agent
-// already has, downloads the others in parallel, and hashes their pieces on the way. After a failure, the next
-// run keeps what is provably still the origin's.
+// already has, downloads the others in parallel, and hashes their pieces on the way. After a failure, the
+// next run keeps what is provably still the origin's.
 
 import { hash } from 'node:crypto'
 import { link, rm, stat } from 'node:fs/promises'

@@ -1,4 +1,4 @@
-// Turns the listing of a repository into the files to fetch: it selects them by pattern and checks their paths.
+// Selects the files to fetch from the listing of a repository by pattern, and checks their paths.
 
 import { isValidDatasetPath } from '@skep/wire/agent/datasets.ts'
 import { MAX_FILES_PER_SOURCE, type OriginOptions } from '@skep/wire/agent/origin.ts'

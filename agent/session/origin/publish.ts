@@ -2,13 +2,14 @@
 
 import { link, mkdtemp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { Logger } from '@skep/runtime/log.ts'
 import type { Command } from '@skep/wire/agent/control.ts'
 import { fileNameOfUrl, type HttpSource, isValidDatasetPath } from '@skep/wire/agent/datasets.ts'
 import { PUBLIC_HUB, repositorySchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
 import { newAddressPolicy } from '../../network/address-policy.ts'
+import type { Network } from '../../network/network.ts'
 import { exists } from '../../storage/fs/file-state.ts'
-import type { SessionContext } from '../context.ts'
 import { CommandError } from '../state/command-error.ts'
 import { OriginError } from './client.ts'
 import { type FetchOptions, OriginFetch } from './fetch.ts'
@@ -51,7 +52,7 @@ function sourceOf(command: PublishCommand): { source: HttpSource; name: string; 
 export async function downloadForPublishing(
   command: PublishCommand,
   folder: string,
-  { network, userAgent, log }: SessionContext,
+  { network, userAgent, log }: { network: Network; userAgent: string; log: Logger },
   options: Pick<FetchOptions, 'signal' | 'onBytes'>,
 ) {
   const { source, name, namedUrl } = sourceOf(command)
@@ -77,8 +78,8 @@ export async function downloadForPublishing(
       torrent: { ...command, isDirectory },
       onWaiting: (reason) => reason && log.warn({ name, reason }, 'waiting for the origin'),
     })
-    // Unlike a rename, a link fails if another program has created the file meanwhile. Directories have no hard
-    // links, and neither do some file systems, such as exFAT.
+    // Unlike a rename, a link fails if another program has created the file meanwhile. Directories have
+    // no hard links, and neither do some file systems, such as exFAT.
     await link(storedAt, path).catch(() => assertPathIsFree().then(() => rename(storedAt, path)))
     const isPublic = !isDirectory && command.authorization === undefined && !/\?|\/\/[^/]*@/.test(namedUrl)
     return { path, commit, streamedHashes, includeHiddenFiles: true, webSeeds: isPublic ? [namedUrl] : [] }

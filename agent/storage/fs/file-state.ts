@@ -121,7 +121,7 @@ const FILE_CLOCK_MAX_LAG_MS = 10
 export const earliestFileTimestampNs = (epochMs: number): bigint =>
   BigInt(Math.floor(epochMs) - FILE_CLOCK_MAX_LAG_MS) * 1_000_000n
 
-/** Resolves with the time, once `earliestFileTimestampNs` of it is later than all earlier changes of files. */
+/** Resolves with the time, once `earliestFileTimestampNs` of it is later than all earlier file changes. */
 export const awaitFileClock = (): Promise<number> => sleep(FILE_CLOCK_MAX_LAG_MS + 2).then(Date.now)
 
 export const errnoError = (code: string, message: string): NodeJS.ErrnoException =>

@@ -758,7 +758,7 @@ export type PublishReport = {
   readonly skipped: readonly string[]
   readonly skippedCount: number
 }
-/** `torrent` is the path of the .torrent file on the agent's machine. `commit` is that of a Git repository. */
+/** `torrent` is the path of the .torrent file on the agent's machine. `commit` is that of a Hub. */
 export type PublishResult = SharedTorrent &
   PublishReport & { readonly infoHash: string; readonly commit?: string | undefined }
 /** `torrent` is the .torrent file in base64. */

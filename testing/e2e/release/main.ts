@@ -193,7 +193,7 @@ async function testImage(all: Installations, archive = join(all.dist, FILE_NAMES
   return size
 }
 
-/** Builds the Dockerfile without a registry. Debian with this Node.js and npm stands in for `node:26-slim`. */
+/** Builds the Dockerfile without a registry. Debian with this Node.js and npm replaces `node:26-slim`. */
 async function testDockerfile(all: Installations): Promise<string> {
   installPackages(
     ['buildah', 'debootstrap'].filter((name) => !hasProgram(name)),
