@@ -315,11 +315,13 @@ export class TorrentHandle {
 
   /**
    * True for a queued torrent whose files are unchecked. They may be complete, so that it needs no download
-   * slot.
+   * slot. Also true once after a crash during its writes, which a later edit by the user would resemble.
    */
   private get needsFirstCheck(): boolean {
+    const ledger = this.fileManager?.ledger
     return (
-      this.queueStatus.isQueued && !this.record.paused && this.fileManager?.ledger.hasFinalPaths === false
+      (this.queueStatus.isQueued && !this.record.paused && ledger?.hasFinalPaths === false) ||
+      ledger?.wasInterrupted === true
     )
   }
 
@@ -765,6 +767,7 @@ export class TorrentHandle {
         this.markFailed(error, { unavailableFiles: { paths, fingerprintAtFailure } })
       } else this.markFailed(new Error(describeDiskError(error as Error)))
     }
+    files.ledger.wasInterrupted = false
     if (previous.kind === 'metadata') this.context.peerManager.stopMetadataDownload(previous.download)
     if (this.phase.kind === 'checking') this.enter(STOPPED)
     if (this.record.verifying && this.pendingRecheck === null)

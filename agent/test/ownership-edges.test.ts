@@ -7,6 +7,7 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
+import { until } from '@skep/testing/harness/wait.ts'
 import {
   CONCURRENT_TEST_OPTIONS,
   copyWithUserEdit,
@@ -385,4 +386,26 @@ describe('files shared between torrents or found on disk', CONCURRENT_TEST_OPTIO
     await f.fetchFromSeeder(torrent)
     f.assertExactFiles(fileContentsByPath(torrent))
   })
+})
+
+test('a torrent that was being paused at a crash is checked at the start, so that a later edit is kept', async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  const torrent = singleFileTorrent()
+  await f.addAndCheck(torrent)
+  await f.fetchFromSeeder(torrent, 1)
+  // Restoring this ledger makes the stop look like a crash.
+  const ledgerPath = join(f.baseDir, `data/torrents/${torrent.infoHash}.files`)
+  const ledger = fs.readFileSync(ledgerPath)
+  await f.stopAgent()
+  fs.writeFileSync(ledgerPath, ledger)
+  f.editStoredRecord(torrent, { paused: true })
+  await f.restartAgent()
+  await until('the check has ended', 10_000, () =>
+    fs.readFileSync(ledgerPath, 'utf8').includes('"regions":[]'),
+  )
+  const edited = Buffer.alloc(torrent.data.length)
+  fs.readFileSync(f.downloadPath('film.mkv')).copy(edited)
+  edited.write('my edit', edited.length - 100)
+  fs.writeFileSync(f.downloadPath('film.mkv'), edited, { flag: 'r+' })
+  assert.equal((await f.runAndWaitForCheck('resume', torrent)).hasConflict, true)
 })

@@ -138,6 +138,8 @@ export class OwnershipLedger {
    * True from loading the ledger until the files are first checked. The previous process may have crashed.
    */
   isUncheckedSinceLoad = false
+  /** True if the previous process ended while it was writing to the files, until a check has been tried. */
+  wasInterrupted = false
   /** Absolute paths of the directories that the agent created. */
   readonly directories = new Set<string>()
   /** The verified pieces since the torrent was last opened, high bit first. Kept in memory only. */
@@ -196,6 +198,7 @@ export class OwnershipLedger {
     }
     this.hasFinalPaths = true
     this.isUncheckedSinceLoad = true
+    this.wasInterrupted = this.files.some(({ dirty }) => dirty) && this.writes.writtenRegions.size > 0
     this.needsSnapshot = rest.length !== 1 || rest[0] !== ''
   }
 

@@ -505,6 +505,11 @@ export class Sequence {
   /** Changes files as the user would, while downloads continue or while the agent is down. */
   private async change(kind: Change): Promise<void> {
     await this.check()
+    // The agent may take a name just after the user has seen that it is free.
+    await this.applyChange(kind).catch((error) => (error.code === 'EEXIST' ? null : Promise.reject(error)))
+  }
+
+  private async applyChange(kind: Change): Promise<void> {
     const { random, user } = this
     const files = user.scan().filter((path) => !path.includes('/.skep'))
     this.disturbed = true
