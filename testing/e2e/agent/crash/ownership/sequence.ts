@@ -524,6 +524,7 @@ export class Sequence {
       return this.isStable(file) ? fs.utimesSync(file, 1, random.between(2, 1e9)) : undefined
     if (kind === 'rsync -a') return this.isStable(file) ? user.copyInPlace(file) : undefined
     if (user.at(file) === undefined) this.lostDownloads.push(fs.readFileSync(file))
+    this.noteNeighborsOf(lstat(file)?.size)
     const data =
       random.chance(0.5) && this.isStable(file) ? fs.readFileSync(file) : Buffer.from(random.bytes(1000))
     if (kind === 'delete') user.delete(file)
@@ -532,6 +533,15 @@ export class Sequence {
       // On ext4 this usually reuses the inode number.
       user.delete(file)
       if (user.prepare(file) !== null) user.create(file, data)
+    }
+  }
+
+  /** Records the files that may share a piece with a changed or deleted file of this size. */
+  private noteNeighborsOf(size: number | undefined): void {
+    for (const torrent of this.torrents) {
+      const contents = this.known(torrent)?.files.map(({ data }) => data) ?? []
+      if (contents.some(({ length }) => length === size))
+        this.neighborsOfEdits.push(...contents.filter(({ length }) => length !== size))
     }
   }
 
@@ -615,11 +625,7 @@ export class Sequence {
     if (size === null) return
     const position = kind === 'append' ? size : this.random.below(Math.max(1, size - 12))
     this.note(kind, `${file} at ${position} of ${size}`)
-    for (const torrent of kind === 'edit' ? this.torrents : []) {
-      const contents = this.known(torrent)?.files.map(({ data }) => data) ?? []
-      if (contents.some(({ length }) => length === size))
-        this.neighborsOfEdits.push(...contents.filter(({ length }) => length !== size))
-    }
+    if (kind === 'edit') this.noteNeighborsOf(size)
     this.hasLiveEdit ||= torrents.length === 0 && !this.context.host.down
     if (this.user.at(file) === undefined) this.lostDownloads.push(fs.readFileSync(file))
     this.user.write(file, Buffer.from(this.random.bytes(6).toHex()), position)
