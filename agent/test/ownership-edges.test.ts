@@ -400,9 +400,7 @@ test('a torrent that was being paused at a crash is checked at the start, so tha
   fs.writeFileSync(ledgerPath, ledger)
   f.editStoredRecord(torrent, { paused: true })
   await f.restartAgent()
-  await until('the check has ended', 10_000, () =>
-    fs.readFileSync(ledgerPath, 'utf8').includes('"regions":[]'),
-  )
+  await until('the check has ended', 10_000, () => !fs.readFileSync(ledgerPath, 'utf8').includes('"dirty"'))
   const edited = Buffer.alloc(torrent.data.length)
   fs.readFileSync(f.downloadPath('film.mkv')).copy(edited)
   edited.write('my edit', edited.length - 100)
