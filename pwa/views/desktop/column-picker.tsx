@@ -1,4 +1,4 @@
-// A popover in which the user chooses the table's columns.
+// The content of the popover in which the user chooses the table's columns.
 
 import { Switch } from '../../components/switch.tsx'
 import { saveWidths } from '../../components/table/resize.ts'
@@ -9,7 +9,7 @@ import '../../styles/screens.css'
 export function ColumnPicker() {
   const t = lazyMessages.value
   return (
-    <fieldset id="columns" popover="auto" aria-label={t.chooseColumns}>
+    <>
       {ALL_COLUMNS.filter((name) => name !== 'name').map((name) => (
         <Switch
           key={name}
@@ -21,6 +21,6 @@ export function ColumnPicker() {
       <button type="button" onClick={() => saveWidths({})}>
         {t.resetWidths}
       </button>
-    </fieldset>
+    </>
   )
 }

@@ -51,7 +51,9 @@ export function TransferTable({ children }: { children: ComponentChildren }) {
         <button type="button" onClick={() => openDialog('shortcuts', [])}>
           {t.shortcuts}
         </button>
-        <Lazy load={loadColumnPicker} />
+        <fieldset id="columns" popover="auto" aria-label={t.chooseColumns}>
+          <Lazy load={loadColumnPicker} />
+        </fieldset>
       </div>
     </section>
   )
