@@ -117,11 +117,16 @@ export class Download {
     const chunks: Buffer[] = []
     let receivedBytes = this.writtenBytes
     const flush = async (): Promise<void> => {
-      const bytes = Buffer.concat(chunks.splice(0))
-      await onDisk(handle.writeFile(bytes))
-      for (const hash of Object.values(this.hashes!)) hash?.update(bytes)
-      onWritten(this.writtenBytes, bytes)
-      this.writtenBytes += bytes.length
+      const batch = chunks.splice(0)
+      const { bytesWritten } = await onDisk(handle.writev(batch))
+      // A full disk first causes a short write. Writing the rest gives the error.
+      if (bytesWritten < receivedBytes - this.writtenBytes)
+        await onDisk(handle.writeFile(Buffer.concat(batch).subarray(bytesWritten)))
+      for (const bytes of batch) {
+        for (const hash of Object.values(this.hashes!)) hash?.update(bytes)
+        onWritten(this.writtenBytes, bytes)
+        this.writtenBytes += bytes.length
+      }
     }
     try {
       for await (const chunk of response as AsyncIterable<Buffer>) {
@@ -165,7 +170,7 @@ export class Download {
 }
 
 /** Marks a failure as final, so that the client does not take it for a failure of the network. */
-const onDisk = (operation: Promise<void>): Promise<void> =>
+const onDisk = <T>(operation: Promise<T>): Promise<T> =>
   operation.catch((error: Error) => {
     throw Object.assign(error, { isFromDisk: true })
   })
