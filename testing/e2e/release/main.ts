@@ -258,7 +258,7 @@ async function testRelease(suite: Suite, options: { dist?: string; full?: true }
     if (options.dist === undefined) await buildRelease(all.dist)
     else cpSync(resolve(options.dist), all.dist, { recursive: true })
     const checked = await run(['sha256sum', '--check', 'SHA256SUMS'], all.dist)
-    assert.equal(checked.match(/: OK$/gm)?.length, 5)
+    assert.equal(checked.match(/: OK$/gm)?.length, 6)
   })
   if (!isBuilt) return
   await suite.scenario('the archive runs from a read-only directory', () => testArchive(all))
