@@ -120,7 +120,9 @@ export async function runCorruptionTests(
   print: (line: string) => void,
 ): Promise<DamageResult> {
   const result: DamageResult = { attempts: 0, rejected: 0, intact: 0, faults: [], byKind: {} }
-  await runCrashRound(setup, client, random)
+  // A kill just after a compaction leaves an empty log, which has no tail to damage.
+  do await runCrashRound(setup, client, random)
+  while (!listDataFiles(setup.dataDir).some((file) => file.endsWith('.log')))
   for (const damage of planDamage(setup.dataDir, count, random)) {
     const dataDir = join(setup.folder, 'damaged')
     rmSync(dataDir, { recursive: true, force: true })
