@@ -34,7 +34,7 @@ export type ClientOptions = Pick<OriginOptions, 'authorization' | 'ca'> & {
   readonly addressPolicy: AddressPolicy
   readonly userAgent: string
   readonly signal: AbortSignal
-  /** Reports the failure after which the client waits, and null at the next response. */
+  /** Reports the outage that the client waits out, and null at the next response. */
   readonly onWaiting?: (failure: string | null) => void
 }
 
@@ -113,7 +113,7 @@ export class OriginClient {
         const isOutage = isBusy || (error.code !== undefined && this.respondingHosts.has(host))
         if (isOutage ? Date.now() > failingSinceMs + PATIENCE_MS : failures > MAX_REQUESTS_WITHOUT_PROGRESS)
           throw new OriginError('OriginUnreachable', failure)
-        onWaiting?.(failure)
+        if (isOutage) onWaiting?.(failure)
       } finally {
         clearTimeout(timer)
         // The connection can be reused only once the body is consumed.
