@@ -62,7 +62,7 @@ export type FileOperationControls = Pick<TorrentFilesOptions, 'signal' | 'progre
 const MAX_FILES_OF_DORMANT_TORRENT = 1000
 
 const describeFile = (file: FileState | null): string | null =>
-  file && `${file.inodeAndBirthTime} ${file.sizeBytes} ${file.ctimeNs}`
+  file && `${file.fileId} ${file.sizeBytes} ${file.ctimeNs}`
 
 export class TorrentFiles {
   readonly ledger: OwnershipLedger

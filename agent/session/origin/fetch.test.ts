@@ -9,6 +9,7 @@ import { test } from 'node:test'
 import { entityTagOf } from '@skep/testing/origin.ts'
 import type { HttpSource } from '@skep/wire/agent/datasets.ts'
 import { DatasetAccess } from '../../discovery/dataset-access.ts'
+import { newAddressPolicy } from '../../network/address-policy.ts'
 import { DIRECT_NETWORK } from '../../network/network.ts'
 import { HashPool } from '../../storage/io/hashing/pool.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
@@ -261,6 +262,15 @@ for (const version of ['v1', 'v2', 'hybrid'] as const)
     assert.ok(read.ok && streamed.ok)
     assert.deepEqual(streamed.torrentFileBytes, read.torrentFileBytes)
   })
+
+test('only a host that the user has named may have a reserved address', () => {
+  const policy = newAddressPolicy(['https://hub.example'])
+  const reasonFor = (host: string) => policy.rejectionReason('203.0.113.1', { host, port: 443 })
+  assert.deepEqual(
+    [reasonFor('hub.example'), reasonFor('other.example')],
+    [null, 'is not a valid unicast address'],
+  )
+})
 
 test("a dataset's source reaches only public addresses and the named internal origins", () => {
   const access = new DatasetAccess(

@@ -24,7 +24,7 @@ export type FileState = FileStatSnapshot & {
    * Identifies the file on its device, as `INODE:BTIME`. BTIME is the creation time in nanoseconds, or 0 if
    * the file system has none.
    */
-  readonly inodeAndBirthTime: string
+  readonly fileId: string
   readonly birthTimeNs: bigint
   readonly mode: number
   readonly isSymlink: boolean
@@ -38,7 +38,7 @@ export const fileStateFromStats = (stats: BigIntStats, isSymlink = false): FileS
   inode: BigInt.asIntN(64, stats.ino),
   hardLinkCount: stats.nlink > 255n ? 255n : stats.nlink || 1n,
   device: stats.dev,
-  inodeAndBirthTime: `${stats.ino}:${stats.birthtimeNs}`,
+  fileId: `${stats.ino}:${stats.birthtimeNs}`,
   birthTimeNs: stats.birthtimeNs,
   mode: Number(stats.mode),
   isSymlink,
@@ -112,7 +112,7 @@ export const sameInode = (a: FileState, b: FileState): boolean => a.device === b
  * because a remount can renumber inodes. If the file system has no creation times, the inode is compared.
  */
 export const matchesStoredFileId = (now: FileState, id: string | undefined): boolean =>
-  now.birthTimeNs === 0n ? id === now.inodeAndBirthTime : id?.endsWith(`:${now.birthTimeNs}`) === true
+  now.birthTimeNs === 0n ? id === now.fileId : id?.endsWith(`:${now.birthTimeNs}`) === true
 
 /** File timestamps come from a coarse clock that lags by up to one kernel tick. */
 const FILE_CLOCK_MAX_LAG_MS = 10

@@ -331,7 +331,7 @@ export class FileGuard {
   }
 
   private recordNewFile(file: number, now: FileState): true {
-    this.ledger.updateFileRecord(file, { role: 'created', id: now.inodeAndBirthTime, dirty: true })
+    this.ledger.updateFileRecord(file, { role: 'created', id: now.fileId, dirty: true })
     this.recordStatAfterWrite(file, now)
     return true
   }
@@ -361,7 +361,7 @@ export class FileGuard {
     const now = await statRegularFile(ledger.pathOf(file))
     const coWriter = now === null ? undefined : this.registry.findOtherWriterOfFile(ledger, file, now)
     if (coWriter !== undefined) {
-      ledger.updateFileRecord(file, { role: coWriter.files[file]!.role, id: now!.inodeAndBirthTime })
+      ledger.updateFileRecord(file, { role: coWriter.files[file]!.role, id: now!.fileId })
       this.knownStats[file] = now
       return
     }

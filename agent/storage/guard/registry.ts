@@ -109,7 +109,7 @@ export class LedgerRegistry {
       .find(
         (other) =>
           other !== ledger &&
-          other.files[file]?.id === now.inodeAndBirthTime &&
+          other.files[file]?.id === now.fileId &&
           isWritableRole(other.files[file].role) &&
           wasLastChangedByOwnWrite(other, file, now) &&
           haveIdenticalContent(ledger.contents, other.contents),

@@ -134,13 +134,12 @@ export async function recoverInterruptedTransfers(ledger: OwnershipLedger): Prom
  * same creation time.
  */
 const isCopyNotPlaceholder = (ledger: OwnershipLedger, file: number, target: FileState): boolean =>
-  target.sizeBytes > 0n || ledger.files[file]!.transfer!.copy!.id === target.inodeAndBirthTime
+  target.sizeBytes > 0n || ledger.files[file]!.transfer!.copy!.id === target.fileId
 
 /** True if `target` is the empty placeholder that reserved a name, rather than the moved file itself. */
 const isEmptyNamePlaceholder = ({ role, id, transfer }: FileRecord, target: FileState): boolean =>
   target.sizeBytes === 0n &&
-  (transfer?.copy !== undefined ||
-    (role === 'created' && id !== undefined && id !== target.inodeAndBirthTime))
+  (transfer?.copy !== undefined || (role === 'created' && id !== undefined && id !== target.fileId))
 
 async function finishCopy(ledger: OwnershipLedger, file: number): Promise<void> {
   const source = ledger.pathOf(file)
@@ -202,7 +201,7 @@ async function writeCopy(
     await copy.utimes(seconds, seconds)
   }
   await copy.sync()
-  return { before, id: fileStateFromStats(await copy.stat({ bigint: true })).inodeAndBirthTime }
+  return { before, id: fileStateFromStats(await copy.stat({ bigint: true })).fileId }
 }
 
 /** Copies a byte range. Chunks that are all zeros are not written, so a sparse file stays sparse. */

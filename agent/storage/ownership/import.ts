@@ -82,7 +82,7 @@ export async function inspectImportedFiles(
       },
       saved,
     )
-    if (role !== 'none') ledger.updateFileRecord(file, { role, id: currentStat.inodeAndBirthTime })
+    if (role !== 'none') ledger.updateFileRecord(file, { role, id: currentStat.fileId })
     // An edit can keep the mtime, but not the ctime. Neither dates a finished file of an unfinished torrent.
     const inherited =
       !isTrusted ||

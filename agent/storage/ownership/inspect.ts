@@ -209,7 +209,7 @@ export async function recordOwnershipInLedger(
         verdict === 'adopted' &&
         (wasDownloaded ||
           (role === 'created' && resumeData && layout.hasAllPiecesOfFile(file, resumeData.have)))
-      update({ role: verdict, id: now.inodeAndBirthTime, wasDownloaded: isSuspect || undefined })
+      update({ role: verdict, id: now.fileId, wasDownloaded: isSuspect || undefined })
       if (verdict === 'adopted' && isFileStatUnchanged(ledger.writes.inherited.get(file), now))
         update({ role: 'created', inherited: true })
     }

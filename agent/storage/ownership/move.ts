@@ -365,9 +365,7 @@ async function canDeleteDuplicateSource(
     .some(({ files }) =>
       files.some(
         (record) =>
-          record.role === 'created' &&
-          record.id === existing.inodeAndBirthTime &&
-          fullPath(record) === fullPath(target),
+          record.role === 'created' && record.id === existing.fileId && fullPath(record) === fullPath(target),
       ),
     )
 }
@@ -456,7 +454,7 @@ class FileMover {
       ) {
         ledger.updateFileRecord(file, {
           role: 'created',
-          id: (await statRegularFile(fullPath(target)))?.inodeAndBirthTime,
+          id: (await statRegularFile(fullPath(target)))?.fileId,
         })
         await ledger.writeAndFsyncChanges()
         await unlink(path)

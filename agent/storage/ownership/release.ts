@@ -56,7 +56,7 @@ export function passOwnershipToOtherTorrents(
     // as preexisting (`adopted`).
     newOwner.writes.inherited.set(file, state)
     if (newOwner.files[file]?.role === 'adopted')
-      newOwner.updateFileRecord(file, { role: 'created', id: state.inodeAndBirthTime, inherited: true })
+      newOwner.updateFileRecord(file, { role: 'created', id: state.fileId, inherited: true })
   }
 }
 

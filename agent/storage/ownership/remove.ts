@@ -5,9 +5,7 @@ import { dirname, join } from 'node:path'
 import { directoryIdOf, type FileState, leadsThroughLink } from '../fs/file-state.ts'
 import { type FileLocation, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
-
 import { firstPathComponent, type TorrentUsingFile } from '../guard/registry.ts'
-
 import { recoverInterruptedTransfers } from '../guard/transfer.ts'
 import { type FileInspectionResult, inspectTorrentFiles, type TorrentFilesContext } from './inspect.ts'
 import { type PrepareFilesOptions, preferredFilePaths } from './place.ts'
@@ -104,7 +102,7 @@ export async function deleteFiles(
   const error = results.find((result) => result instanceof Error) ?? null
   for (const user of [...users.values()].flat()) await user.ledger.writeSnapshotIfChanged()
   // The inspection also recognizes a copy of the parts file.
-  ledger.updateFileRecord(ledger.partsFileIndex, { id: inspection.fileStats.at(-1)?.inodeAndBirthTime })
+  ledger.updateFileRecord(ledger.partsFileIndex, { id: inspection.fileStats.at(-1)?.fileId })
   await deletePartsFile(ledger)
   const isAllGone = deleted > 0 && kept.length === 0
   await paths.removeEmptyDirectories(
