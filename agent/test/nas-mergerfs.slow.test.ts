@@ -1,28 +1,41 @@
 // Runs the cases of a library on a NAS on a mergerfs pool of two directories. mergerfs computes inode
 // numbers from a 64-bit hash, reports no creation times, and caches attributes.
 
+import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe } from 'node:test'
+import { describe, test } from 'node:test'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
+import { crossSeed } from './nas/deleting.case.ts'
+import { CONFIG, deleteWithFiles } from './nas/helpers.case.ts'
 import { testNasCases } from './nas.case.ts'
+import { Fixture, fileContentsByPath, twoFileTorrent } from './ownership.case.ts'
 
 const skip =
   process.getuid?.() !== 0
     ? 'root: needed to mount mergerfs'
     : !hasProgram('mergerfs') && 'mergerfs: not installed'
 
-describe('on mergerfs', { skip }, () =>
-  testNasCases((f) => {
-    const disks = ['disk1', 'disk2'].map((name) => join(f.baseDir, name))
-    for (const disk of disks) mkdirSync(disk)
-    execFileSync('mergerfs', [
-      '-o',
-      'use_ino,category.create=rand,minfreespace=1M',
-      disks.join(':'),
-      f.downloadDir,
-    ])
-    f.unmount = () => void spawnSync('umount', ['-l', f.downloadDir])
-  }),
-)
+/** Mounts a pool of two directories on the download directory, and returns them. */
+function mountPool(f: Fixture, options = 'category.create=rand'): string[] {
+  const disks = ['disk1', 'disk2'].map((name) => join(f.baseDir, name))
+  for (const disk of disks) mkdirSync(disk, { recursive: true })
+  execFileSync('mergerfs', ['-o', `use_ino,minfreespace=1M,${options}`, disks.join(':'), f.downloadDir])
+  f.unmount = () => void spawnSync('umount', ['-l', f.downloadDir])
+  return disks
+}
+
+describe('on mergerfs', { skip }, () => {
+  testNasCases(mountPool)
+
+  test("deleteFiles frees a download whose cached link count lacks a cross-seed's link", async (t) => {
+    const [f, torrent] = [await Fixture.createWithoutAgent(t), twoFileTorrent()]
+    mountPool(f, 'cache.attr=600,cache.entry=600')
+    await f.restartAgent(CONFIG)
+    await f.addAndDownload(torrent)
+    const second = await crossSeed(f, torrent)
+    assert.deepEqual(await deleteWithFiles(f, torrent), [])
+    f.assertExactFiles(fileContentsByPath(second, 'links'))
+  })
+})

@@ -51,7 +51,9 @@ export const FILE_TASKS = {
 
   /** Deletes a file or link. Returns false, and keeps it, unless the file is still as in `before`. */
   delete(path: string, before: FileStatSnapshot): boolean {
-    if (!isFileStatUnchanged(before, FILE_TASKS.stat(path))) return false
+    const now = FILE_TASKS.stat(path)
+    // The reversed comparison accepts a file that has just lost its other hard link.
+    if (!isFileStatUnchanged(before, now) && !isFileStatUnchanged(now, before)) return false
     unlinkSync(path)
     return true
   },

@@ -70,7 +70,7 @@ export class LedgerRegistry {
         const isProtected = isForWriting && user.ledger.files[user.file]?.role === 'published'
         if (
           sameInode(ownFile, otherFile!) &&
-          (isProtected || (await isSameDirectoryEntry(ledger.pathOf(file), paths[i]!, ownFile)))
+          (isProtected || (await isSameDirectoryEntry(ledger.pathOf(file), paths[i]!, ownFile, otherFile!)))
         )
           users.getOrInsert(file, []).push(user)
       }
@@ -226,13 +226,12 @@ const foldedFirstComponentCache = new WeakMap<FileLocation, string>()
 const caseFoldedFirstComponent = (location: FileLocation): string =>
   foldedFirstComponentCache.getOrInsertComputed(location, ({ path }) => foldCase(firstPathComponent(path)))
 
-/** True if two paths to the same inode also resolve to the same directory entry. */
-export async function isSameDirectoryEntry(
-  a: string,
-  b: string,
-  { hardLinkCount }: FileState,
-): Promise<boolean> {
-  if (hardLinkCount === 1n) return true
+/**
+ * True if two paths to the same inode also resolve to the same directory entry. It needs the metadata of both
+ * paths, because mergerfs caches the link count per path, and the older path may not show a new link yet.
+ */
+export async function isSameDirectoryEntry(a: string, b: string, ...states: FileState[]): Promise<boolean> {
+  if (states.every(({ hardLinkCount }) => hardLinkCount === 1n)) return true
   const [first, second] = await Promise.all([a, b].map((path) => realpath(path).catch(() => path)))
   return (
     foldCase(basename(first!)) === foldCase(basename(second!)) &&

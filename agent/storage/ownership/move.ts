@@ -288,7 +288,11 @@ async function planFileMoves(
       return 'retarget'
     }
     const isAlias = existing !== null && sameInode(source, existing)
-    if (isAlias && source.isSymlink === existing.isSymlink && (await isSameDirectoryEntry(from, to, source)))
+    if (
+      isAlias &&
+      source.isSymlink === existing.isSymlink &&
+      (await isSameDirectoryEntry(from, to, source, existing))
+    )
       return 'retarget'
     if (!isConfirmedTorrentData(data, inspection, file) && inspection.verdicts[file] !== 'changed')
       return 'detach'

@@ -19,7 +19,7 @@ import { type TestTorrent, testTorrent } from '../seeder.case.ts'
 import { CONFIG, deleteWithFiles, replaceWithCopy, type Start, TIMEOUT_MS } from './helpers.case.ts'
 
 /** Adds a second torrent for the same files below `links`, as cross-seed does. */
-async function crossSeed(f: Fixture, torrent: TestTorrent, link = fs.linkSync): Promise<TestTorrent> {
+export async function crossSeed(f: Fixture, torrent: TestTorrent, link = fs.linkSync): Promise<TestTorrent> {
   for (const { path } of torrent.files) {
     fs.mkdirSync(dirname(f.downloadPath(`links/${path}`)), { recursive: true })
     link(f.downloadPath(path), f.downloadPath(`links/${path}`))
@@ -44,6 +44,16 @@ export function testDeletedFiles(start: Start): void {
         assert.deepEqual(await deleteWithFiles(f, both[1]!), [])
         assert.deepEqual(fs.readdirSync(f.downloadDir, { recursive: true }), ['links'])
       })
+
+  test('of files that are hard links of each other, so that each deletion changes the next file', async (t) => {
+    const data = randomBytes(20_000)
+    const torrent = testTorrent('album', { a: data, b: data })
+    const f = await start(t, { 'album/a': data })
+    fs.linkSync(f.downloadPath('album/a'), f.downloadPath('album/b'))
+    await f.addAndCheck(torrent)
+    assert.deepEqual(await deleteWithFiles(f, torrent), [])
+    f.assertExactFiles({})
+  })
 
   test('after cross-seeding with symbolic links on several trackers', async (t) => {
     const [f, torrent] = [await start(t), singleFileTorrent()]
