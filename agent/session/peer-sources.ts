@@ -18,7 +18,7 @@ import type { TorrentRecord } from './state/state-store.ts'
 import { bytesLeftToAnnounce, transferTotalsOf } from './status.ts'
 
 /** Target number of connected peers. An announce requests as many peers as are missing to reach it. */
-const TARGET_PEER_COUNT = 50
+export const TARGET_PEER_COUNT = 50
 const MAX_DHT_NODES_FROM_TORRENT = 20
 /** In each period of this length, a peer from the DHT wakes a dormant torrent at most once. */
 const DHT_WAKE_PERIOD_MS = 6 * 3_600_000

@@ -31,6 +31,7 @@ import {
   type PeerDiscovery,
   recentPeersOf,
   startPeriodicScrape,
+  TARGET_PEER_COUNT,
 } from './peer-sources.ts'
 import { type Checking, type Failed, type Phase, STOPPED } from './phase.ts'
 import { TorrentActivity } from './policy/activity.ts'
@@ -121,6 +122,8 @@ export class TorrentHandle {
   /** True if the completion hook has failed. It runs again after `resume` or a restart. */
   private hasHookFailed = false
   private peerDiscovery: PeerDiscovery | null = null
+  /** The peers that the user has added last. They are dialed again whenever the torrent is reopened. */
+  private manualPeers?: readonly Candidate[]
   /** Upload limit of a reached seeding goal with the action `slow`, in bytes per second, or null. */
   private slowSeedingLimit: number | null = null
   private cachedStatusRow: TorrentRow | null = null
@@ -853,7 +856,7 @@ export class TorrentHandle {
     this.eventLog.add('started')
     this.startDiscovery(infoHashes)
     addDhtNodes(this.context, contents)
-    this.addCandidatePeers('manual', peersInMagnetLink(this.record.link))
+    this.addCandidatePeers('manual', peersInMagnetLink(this.record.link).concat(this.manualPeers ?? []))
     this.addCandidatePeers('resume', this.record.recentPeers)
   }
 
@@ -1005,6 +1008,7 @@ export class TorrentHandle {
   /** Connects to peers that the user specified. Throws if the torrent is paused. */
   connectToPeers(peers: readonly Candidate[]): void {
     if (!this.shouldRun) throw notRunningError()
+    this.manualPeers = peers.concat(this.manualPeers ?? []).slice(0, TARGET_PEER_COUNT)
     void this.enqueue(async () => this.addCandidatePeers('manual', peers))
   }
 

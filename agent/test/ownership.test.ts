@@ -439,6 +439,15 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
     f.assertExactFiles({ 'film.mkv': data, 'film (2).mkv': torrent.data })
   })
 
+  test('a peer that the user has added is dialed again when a complete torrent loses its data', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    await f.addAndDownload(torrent)
+    await f.waitForState(torrent, ({ peers }) => peers === 0)
+    USER_FILE_EDITS['replaced by a rename']!(f.downloadPath('film.mkv'), USER_BYTES)
+    await f.runAndWaitForCheck('verify', torrent)
+    assert.deepEqual(await f.assertComplete(torrent), ['film (2).mkv'])
+  })
+
   test('a seeding torrent detects that the user edited its file, keeps the edit and restores the data in a copy', async (t) => {
     const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
     await f.addAndDownload(torrent)
