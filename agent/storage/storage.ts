@@ -127,7 +127,11 @@ export class TorrentStore implements MemoryConsumer {
     const onPieceReadError = (piece: number, error: Error): void => this.markPieceLost(piece, error.message)
     const cacheBackend = { pieceBytes, read, onPieceLoaded: events.onPieceLoaded, onPieceReadError }
     this.readCache = new ReadCache(disk.slab, cacheBackend, this.pieceLengthBytes)
-    for (const [piece, blocks] of found.partial) this.pieceBuffers.markBlocksOnDisk(piece, blocks)
+    for (const [piece, blocks] of found.partial) {
+      this.pieceBuffers.markBlocksOnDisk(piece, blocks)
+      for (const file of fileSet.layout.filesOverlappingPiece(piece))
+        fileSet.fileGuard.filesWithPartialPieces.add(file)
+    }
     const fileCheckOptions = {
       fileSet,
       verifier,

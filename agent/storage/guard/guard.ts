@@ -56,6 +56,8 @@ export class FileGuard {
   readonly knownStats: (FileStatSnapshot | null)[]
   /** Called with the old and new path when a conflict makes the download continue under another file name. */
   onFileNameConflict: (from: string, to: string) => void = () => {}
+  /** The adopted files in which a piece that is not verified yet has some of its bytes. */
+  readonly filesWithPartialPieces = new Set<number>()
   private readonly registry: LedgerRegistry
   private readonly fileHandles: FileHandleCache
   private readonly rootId: string
@@ -298,12 +300,18 @@ export class FileGuard {
       // A write to a link would also change the file under its other names.
       const isLinked = now!.isSymlink || (now!.hardLinkCount > 1n && !record.mayWriteLinks)
       if (!isWritableRole(record.role) || isLinked || !isAllowed) {
-        if (await this.withFileOpenForReading(file, write.fileAlreadyHasBytes)) return false
-        if (isAllowed && !now!.isSymlink && write.hasVerifiedPiece?.()) {
+        if (await this.withFileOpenForReading(file, write.fileAlreadyHasBytes)) {
+          this.filesWithPartialPieces.add(file)
+          return false
+        }
+        const hasPiece = write.hasVerifiedPiece?.()
+        if (isAllowed && !now!.isSymlink && hasPiece) {
           ledger.updateFileRecord(file, { differs: true })
           throw new FileChangedError(path)
         }
-        await this.copyFileBeforeWriting(file, now!)
+        // After a crash, the user's bytes in the copy would look like an edit, so copy them only if needed.
+        const isNeeded = hasPiece || isWritableRole(record.role) || this.filesWithPartialPieces.has(file)
+        await this.copyFileBeforeWriting(file, isNeeded ? Number(now!.sizeBytes) : 0)
       }
     }
     ledger.updateFileRecord(file, { dirty: true })
@@ -359,9 +367,10 @@ export class FileGuard {
     const isMoveTarget = moves.some((targets) => targets.collidesWithNewFile(ledger.pathOf(file)))
     if (!isMoveTarget && (await this.tryCreateFileExclusively(file))) return
     const now = await statRegularFile(ledger.pathOf(file))
-    const coWriter = now === null ? undefined : this.registry.findOtherWriterOfFile(ledger, file, now)
-    if (coWriter !== undefined) {
-      ledger.updateFileRecord(file, { role: coWriter.files[file]!.role, id: now!.fileId })
+    const isStaying = now !== null && !this.registry.releases.values().some((inodes) => inodes.has(now.inode))
+    const coWriter = isStaying && this.registry.findOtherWriterOfFile(ledger, file, now)
+    if (coWriter) {
+      ledger.updateFileRecord(file, { role: coWriter.files[file]!.role, id: now.fileId })
       this.knownStats[file] = now
       return
     }
@@ -394,12 +403,12 @@ export class FileGuard {
     }
   }
 
-  private async copyFileBeforeWriting(file: number, source: FileState): Promise<void> {
+  private async copyFileBeforeWriting(file: number, lengthBytes: number): Promise<void> {
     const { ledger, pathManager } = this
     const before = ledger.pathOf(file)
     const target = await pathManager.reserveUnusedPath(file, ledger.files[file]!)
     await pathManager.createDirectories(target)
-    const ranges = [{ from: 0, to: Number(source.sizeBytes) }]
+    const ranges = [{ from: 0, to: lengthBytes }]
     await copyFile(ledger, file, target, { role: 'created', ranges, signal: this.copyAbortController.signal })
     this.knownStats[file] = await statRegularFile(ledger.pathOf(file))
     await this.closeFileHandle(file)

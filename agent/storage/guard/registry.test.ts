@@ -1,12 +1,14 @@
-// Torrents with the same data that download into one file.
+// Torrents that want the same file.
 
 import assert from 'node:assert/strict'
-import { mkdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { SharedDiskResources } from '../io/disk.ts'
+import { renameTorrentFile } from '../ownership/move.ts'
 import {
   BLOCK_BYTES,
   createTempDir,
@@ -14,7 +16,7 @@ import {
   makeTorrentMetadata,
   recordStoreEvents,
 } from '../sim/torrent.ts'
-import { openStore } from '../store.ts'
+import { loadTorrentFilesContext, openStore } from '../store.ts'
 import { OwnershipLedger } from './ledger.ts'
 
 const PIECE_BYTES = 2 * BLOCK_BYTES
@@ -28,12 +30,13 @@ async function openStoresInOneDirectory(t: TestContext, torrents: readonly Conte
   for (const [i, contents] of torrents.entries()) {
     const [ledger, events] = [new OwnershipLedger(contents, null), recordStoreEvents()]
     disk.registry.ledgers.add(ledger)
-    const store = await openStore(contents, root, disk, events, {
-      ledger,
-      resumeDataPath: join(top, `state-${i}`),
-    })
-    t.after(() => store.close())
-    opened.push({ store, events, ledger })
+    const options = { ledger, resumeDataPath: join(top, `state-${i}`) }
+    const open = async () => {
+      const store = await openStore(contents, root, disk, events, options)
+      t.after(() => store.close())
+      return store
+    }
+    opened.push({ store: await open(), open, events, ledger, options })
   }
   t.after(() => disk.close())
   return { disk, opened }
@@ -63,3 +66,32 @@ test('torrents with equal v2 roots but different SHA-1 hashes do not share a pat
   const { opened } = await openStoresInOneDirectory(t, torrents)
   assert.notEqual(opened[0]!.ledger.pathOf(0), opened[1]!.ledger.pathOf(0))
 })
+
+for (const action of ['writes', 'is opened'])
+  test(`a rename takes no file from a torrent that ${action} after the rename was planned`, async (t) => {
+    const bytes = new Random(1).bytes(2 * BLOCK_BYTES)
+    const contents = makeTorrentMetadata([bytes.length], BLOCK_BYTES, bytes)
+    const { disk, opened } = await openStoresInOneDirectory(t, [contents, contents])
+    const [first, second] = [opened[0]!, opened[1]!]
+    const download = async ({ store, events }: typeof first, piece: number) => {
+      await deliverBlockToStore(
+        disk,
+        store,
+        piece,
+        0,
+        bytes.subarray(piece * BLOCK_BYTES).subarray(0, BLOCK_BYTES),
+      )
+      store.verifyPiece(piece)
+      await events.waitForEvent('onPieceHashChecked')
+      return store
+    }
+    await (await download(first, 0)).close()
+    let claim = Promise.resolve(second.store)
+    // The rename saves the ledger between its search for other users and its first step.
+    t.mock.method(first.ledger, 'writeSnapshotIfChanged').mock.mockImplementationOnce(async () => {
+      claim = action === 'writes' ? download(second, 1) : second.store.close().then(second.open)
+      await Promise.race([claim, sleep(300)])
+    })
+    await renameTorrentFile(await loadTorrentFilesContext(contents, disk, first.options), 0, 'renamed')
+    assert.equal((await claim).have.some(Boolean), existsSync(second.ledger.pathOf(0)))
+  })

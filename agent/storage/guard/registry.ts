@@ -29,6 +29,8 @@ export class LedgerRegistry {
   readonly ledgers = new Set<OwnershipLedger>()
   /** Keeps torrents from working on the same path at the same time. */
   readonly locks = new TaskQueues<string>()
+  /** The inodes that each running move or deletion may take away. No torrent may start to use them. */
+  readonly releases = new Set<ReadonlySet<bigint | undefined>>()
   /** The absolute paths to which unfinished moves will take files. */
   private readonly moveTargetPathsByLedger = new Map<OwnershipLedger, ReservedPaths>()
 
@@ -48,17 +50,18 @@ export class LedgerRegistry {
   ): Promise<Map<number, TorrentUsingFile[]>> {
     const users = new Map<number, TorrentUsingFile[]>()
     if (files.size === 0) return users
-    // Only files of a matching length are looked up on disk, which keeps this cheap for a large library.
-    const lengths = new Set<number | undefined>()
-    for (const [file, { sizeBytes }] of files)
-      lengths.add(Number(sizeBytes)).add(ledger.contents.files[file]?.lengthBytes)
+    // Only files of a matching length or ID are looked up on disk, which keeps this cheap for a large
+    // library. The ID finds an unfinished download of another length.
+    const keys = new Set<unknown>()
+    for (const [file, { sizeBytes, fileId }] of files)
+      keys.add(Number(sizeBytes)).add(ledger.contents.files[file]!.lengthBytes).add(fileId)
     const candidates: Omit<TorrentUsingFile, 'symlink'>[] = []
     for (const other of this.ledgers)
       if (other !== ledger && other.files.length > 0)
         for (const [file, { lengthBytes, padding }] of other.contents.files.entries())
           if (
             !padding &&
-            lengths.has(lengthBytes) &&
+            (keys.has(lengthBytes) || keys.has(other.files[file]!.id)) &&
             (!other.hasFinalPaths || other.files[file]!.role !== 'none')
           )
             candidates.push({ ledger: other, file })

@@ -195,7 +195,8 @@ async function relocateFiles(
 ): Promise<KeptFile[]> {
   const { ledger } = data
   const inspection = await inspectTorrentFiles(data)
-  const steps = (await planFileMoves(data, inspection, root, targets)).map(
+  using users = await otherTorrentsByFile(data, inspection)
+  const steps = (await planFileMoves(data, inspection, root, targets, users)).map(
     (step): FileMoveStep =>
       keepsPreexistingFiles && step.action === 'move' && inspection.verdicts[step.file] === 'adopted'
         ? { ...step, action: 'duplicate', reason: 'adopted' }
@@ -269,10 +270,10 @@ async function planFileMoves(
   inspection: FileInspectionResult,
   root: string,
   targets: ReadonlyMap<number, string>,
+  users: ReadonlyMap<number, TorrentUsingFile[]>,
 ): Promise<FileMoveStep[]> {
   const { ledger, disk, signal } = data
   const paths = new TorrentPathManager(ledger, disk.registry)
-  const allUsers = await otherTorrentsByFile(data, inspection)
   const actionFor = async (file: number, target: FileLocation): Promise<FileMoveStep['action']> => {
     const [record, source] = [ledger.files[file]!, inspection.fileStats[file]!]
     const [from, to] = [ledger.pathOf(file), fullPath(target)]
@@ -319,7 +320,7 @@ async function planFileMoves(
       file,
       target,
       action: await actionFor(file, target),
-      otherTorrentsUsingSource: allUsers.get(file) ?? [],
+      otherTorrentsUsingSource: users.get(file) ?? [],
     }
     const reason = step.action === 'move' ? await reasonToKeepSource(data, paths, step) : null
     if (reason !== null) steps.push({ ...step, action: 'duplicate', reason })

@@ -3,6 +3,7 @@
 
 import { constants } from 'node:fs'
 import { join, sep } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { ContentLayout } from '../../../lib/wire/agent/control.ts'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
@@ -33,6 +34,7 @@ import {
   type TorrentFilesContext,
 } from './inspect.ts'
 
+const RELEASE_POLL_MS = 50
 const MAX_UNAVAILABLE_FILES_TO_WATCH = 16
 
 export type PrepareFilesOptions = Omit<InspectOptions, 'needsOwnershipDecision'> & {
@@ -67,12 +69,21 @@ export async function checkFilesAndResolvePaths(
   const rootId = await directoryIdOf(root)
   if (rootId === null) throw missingDirectoryError(root)
   await recoverInterruptedTransfers(ledger)
+  const earlierReleases = new Set(registry.releases)
   const found = ledger.hasFinalPaths
     ? await inspectTorrentFiles(data, options)
     : await chooseNonConflictingPaths(data, root, options)
   // Fail if the download directory was unmounted or replaced during the check, which makes its results
   // invalid.
   if ((await directoryIdOf(root)) !== rootId) throw missingDirectoryError(root)
+  // Another torrent's move or deletion may not know that this one is about to use the same file.
+  for (const inodes of earlierReleases.union(registry.releases))
+    if (
+      found.fileStats.some((now, file) => now && ledger.files[file]!.role === 'none' && inodes.has(now.inode))
+    ) {
+      while (registry.releases.has(inodes)) await sleep(RELEASE_POLL_MS, null, { signal: data.signal })
+      return await checkFilesAndResolvePaths(data, root, options)
+    }
   const inspection = {
     ...found,
     verdicts: found.verdicts.map((_, file) => verdictWithLinks(data, found, file, options)),

@@ -25,15 +25,19 @@ export function isConfirmedTorrentData(
   return verdict === 'published' || isWritableRole(verdict)
 }
 
-/** Returns the other torrents that use each existing file. */
-export function otherTorrentsByFile(
+/** Returns the other torrents that use each existing file. No further one joins until it is disposed. */
+export async function otherTorrentsByFile(
   { ledger, disk }: TorrentFilesContext,
   { fileStats }: FileInspectionResult,
-): Promise<Map<number, TorrentUsingFile[]>> {
+): Promise<Map<number, TorrentUsingFile[]> & Disposable> {
   const existing = new Map<number, FileState>()
   for (const [file, state] of fileStats.entries())
     if (state !== null && file !== ledger.partsFileIndex) existing.set(file, state)
-  return disk.registry.otherTorrentsUsingFiles(ledger, existing)
+  const inodes = new Set(fileStats.map((state) => state?.inode))
+  disk.registry.releases.add(inodes)
+  return Object.assign(await disk.registry.otherTorrentsUsingFiles(ledger, existing), {
+    [Symbol.dispose]: () => disk.registry.releases.delete(inodes),
+  })
 }
 
 /**

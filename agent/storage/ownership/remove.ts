@@ -51,7 +51,7 @@ export async function deleteFiles(
     return !published && (isExplicit || mayBeOwn)
   }
   const inspection = await inspectTorrentFiles(data, { needsOwnershipDecision: mayDelete })
-  const users = await otherTorrentsByFile(data, inspection)
+  using users = await otherTorrentsByFile(data, inspection)
   const paths = new TorrentPathManager(ledger, disk.registry)
   const kept = await missingDownloadDirs(ledger)
   const vacated: FileLocation[] = []

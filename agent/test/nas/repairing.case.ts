@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { copyWithUserEdit, Fixture, fileContentsByPath, singleFileTorrent } from '../ownership.case.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from '../seeder.case.ts'
@@ -40,6 +41,14 @@ export function testResuming(start: Start): void {
     await f.client.request({ command: 'remove', torrents: [torrent.infoHash] })
     f.writeFiles({ 'film.mkv': copyWithUserEdit(torrent.data.subarray(0, 2 * PIECE_BYTES)) })
     assert.ok((await f.addAndCheck(torrent)).hasConflict)
+  })
+
+  test("but not another torrent's unfinished download of another length", async (t) => {
+    const [f, torrent] = [await start(t), singleFileTorrent()]
+    const longer = testTorrent('film.mkv', Buffer.concat([torrent.data, randomBytes(9)]))
+    await f.addAndCheck(torrent)
+    await f.fetchFromSeeder(torrent, 1)
+    assert.ok((await f.addAndCheck(longer)).hasConflict)
   })
 
   test('an unfinished download after cp -r', async (t) => {
@@ -101,6 +110,17 @@ export function testConflicts(start: Start): void {
       f.assertExactFiles(expected(torrent, begun))
     })
   }
+
+  test('a repair also changes a hard link outside the allowed directories', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    const outside = join(f.forbiddenDir, 'film.mkv')
+    f.writeFiles({ [outside]: copyWithUserEdit(torrent.data) })
+    fs.linkSync(outside, f.downloadPath('film.mkv'))
+    await f.addAndCheck(torrent)
+    await f.resolveConflict(torrent, 'overwrite')
+    await f.fetchFromSeeder(torrent)
+    f.assertFileContent(outside, torrent.data)
+  })
 
   test('the torrent continues by itself if the user undoes the edit', async (t) => {
     const [f, torrent] = [await start(t), singleFileTorrent()]

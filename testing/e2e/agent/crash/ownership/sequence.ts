@@ -233,7 +233,9 @@ export class Sequence {
     const outside = this.roots[2]
     this.user.check((path) => this.moving.size > 0 && !path.startsWith(outside))
     for (const [torrent, state] of this.moving) if (state === 'done' && !down) this.moving.delete(torrent)
-    const foreign = this.user.scan([outside]).find((path) => this.user.at(path) === undefined)
+    const foreign = this.user
+      .scan([outside])
+      .find((path) => !this.user.at(path) && !this.user.repairable.has(path))
     if (foreign !== undefined) throw new Error(`the agent wrote ${foreign}, outside the allowed directories`)
   }
 
@@ -524,7 +526,6 @@ export class Sequence {
       return this.isStable(file) ? fs.utimesSync(file, 1, random.between(2, 1e9)) : undefined
     if (kind === 'rsync -a') return this.isStable(file) ? user.copyInPlace(file) : undefined
     if (user.at(file) === undefined) this.lostDownloads.push(fs.readFileSync(file))
-    this.noteNeighborsOf(lstat(file)?.size)
     const data =
       random.chance(0.5) && this.isStable(file) ? fs.readFileSync(file) : Buffer.from(random.bytes(1000))
     if (kind === 'delete') user.delete(file)
@@ -536,7 +537,7 @@ export class Sequence {
     }
   }
 
-  /** Records the files that may share a piece with a changed or deleted file of this size. */
+  /** Records the files that may share a piece with an edited file of this size. */
   private noteNeighborsOf(size: number | undefined): void {
     for (const torrent of this.torrents) {
       const contents = this.known(torrent)?.files.map(({ data }) => data) ?? []

@@ -41,6 +41,8 @@ const identity = (path: string): string => `${inode(path)}:${lstat(path)?.birtht
 
 /** Every path is absolute and has no symlinks in its directories. */
 export class UserFiles {
+  /** The user's files that a chosen repair may change. A hard link may be outside the allowed directories. */
+  readonly repairable = new Set<string>()
   private readonly roots: readonly string[]
   private files: UserFile[] = []
   /** Including files that the user has since changed or deleted. */
@@ -134,6 +136,8 @@ export class UserFiles {
   /** Allows the agent to overwrite the regular file at `path`, under all of its names. */
   allowRepair(path: string): void {
     if (!lstat(path)?.isFile()) return
+    for (const link of this.scan())
+      if (this.at(link) && inode(link) === inode(path)) this.repairable.add(link)
     this.files = this.files.filter(({ paths }) => !paths.some((link) => inode(link) === inode(path)))
   }
 
