@@ -52,8 +52,9 @@ export class Library {
   async observePaths(step: string, { infoHash }: TestTorrent, expected = ''): Promise<void> {
     const { server } = this
     const paths = await server.program.until(step, TIMEOUT_MS, async () => {
-      const [row] = await server.getJson<Json[]>(`torrents/info?hashes=${infoHash}`)
+      // A rename can end between the two requests, so the row must not be older than the list of files.
       const files = (await server.getJson<Json[]>(`torrents/files?hash=${infoHash}`)).map(({ name }) => name)
+      const [row] = await server.getJson<Json[]>(`torrents/info?hashes=${infoHash}`)
       const paths = files.map((name) => `${row!.save_path}/${name}`)
       return (
         row!.state === 'stalledUP' &&
