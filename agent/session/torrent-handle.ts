@@ -831,7 +831,9 @@ export class TorrentHandle {
     const isWaking = this.wasLastDormant && run.torrent.hasAllPieces
     // A dormant torrent that has lost pieces must tell its trackers.
     if (this.wasLastDormant && !isWaking) this.stopDiscovery()
-    this.enter({ kind: 'running', run, savedTransferBytes: 0, secondsUntilDormant: 0 })
+    // Notifications come from polling the awake torrents, which must not miss a very short download.
+    const secondsUntilDormant = run.isComplete ? 0 : DORMANT_AFTER_SECONDS
+    this.enter({ kind: 'running', run, savedTransferBytes: 0, secondsUntilDormant })
     this.applyRateLimits()
     applySavedSettings(run, this.record)
     // A `prioritize` command may have arrived while the files were being checked.

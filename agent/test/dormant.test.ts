@@ -75,6 +75,20 @@ for (const [name, encryption, seedDials] of [
     await leecher.untilDownloaded()
   })
 
+test('a download that ends between two ticks stays awake, so that its notification is sent', async (t) => {
+  const seed = await startDormantSeed(t)
+  const { session, handle, untilDownloaded } = await startLeecher(t, seed)
+  t.mock.method(session.scheduler, 'tick', () => {})
+  handle.connectToPeers([endpointOf(seed)])
+  await untilDownloaded()
+  await until('the seeds disconnect', TIMEOUT_MS, () => handle.runningTorrent!.isIdleSeed)
+  await until('the resume data is saved', TIMEOUT_MS, () => handle.fileManager!.checkCompleteAndUnchanged())
+  handle.tick(Date.now(), true)
+  // This waits for the tasks that the tick has queued.
+  await handle.startOrStopAsConfigured()
+  assert.ok(session.indexes.awake.has(handle))
+})
+
 test('a handshake over uTP wakes a dormant torrent', async (t) => {
   const seed = await startDormantSeed(t)
   const leecher = await startLeecher(t, seed)
