@@ -1,7 +1,6 @@
 // Stands in for a complete torrent that is closed because it has no peers. It responds to handshakes, and
 // holds those connections until the torrent has been opened again.
 
-import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { PeerTransport } from '../network/transport/transport.ts'
 import type { ConnectableTorrent } from '../peer/connection-manager.ts'
@@ -9,30 +8,30 @@ import { localHandshakeOf, type SharedTorrentResources } from './peer-set.ts'
 import type { TorrentRun } from './torrent-loop.ts'
 
 type DormantTorrentOwner = {
-  readonly contents: Contents | null
+  readonly infoHashes: readonly Uint8Array[]
+  readonly isPrivate: boolean
+  readonly record: { readonly infoHashV2: string | null }
   admitsPeer(address: string): boolean
   /** Opens the torrent. Resolves with null if that fails. */
   wake(): Promise<TorrentRun | null>
 }
 
 export class DormantTorrent implements ConnectableTorrent {
-  readonly infoHashes: readonly Uint8Array[]
   private readonly owner: DormantTorrentOwner
   private readonly resources: SharedTorrentResources
 
-  constructor(
-    infoHashes: readonly Uint8Array[],
-    owner: DormantTorrentOwner,
-    resources: SharedTorrentResources,
-  ) {
-    this.infoHashes = infoHashes
+  constructor(owner: DormantTorrentOwner, resources: SharedTorrentResources) {
     this.owner = owner
     this.resources = resources
   }
 
+  get infoHashes(): readonly Uint8Array[] {
+    return this.owner.infoHashes
+  }
+
   get localHandshake(): Handshake {
-    const contents = this.owner.contents!
-    return localHandshakeOf(this.infoHashes, contents.private, contents.infoHashV2 !== null, this.resources)
+    const { infoHashes, isPrivate, record } = this.owner
+    return localHandshakeOf(infoHashes, isPrivate, record.infoHashV2 !== null, this.resources)
   }
 
   admitsAddress(address: string): boolean {

@@ -104,7 +104,7 @@ export class ConnectionManager {
   private readonly stopWatchingNetwork: () => void
   private readonly torrents = new Map<string, ConnectableTorrent>()
   /** Maps the obfuscated hashes used in MSE handshakes to infohashes. */
-  private readonly infoHashByObfuscatedHash = new Map<string, Uint8Array>()
+  private readonly keysByObfuscatedKey = new Map<string, string>()
   private readonly queuedDials: { torrent: ConnectableTorrent; candidate: Candidate }[] = []
   private readonly openTransports = new Set<ConnectionSlot>()
   private readonly pendingIncomingHandshakes = new Set<PendingIncomingHandshake>()
@@ -174,8 +174,9 @@ export class ConnectionManager {
 
   register(torrent: ConnectableTorrent): void {
     for (const infoHash of torrent.infoHashes) {
-      this.torrents.set(infoHashKey(infoHash), torrent)
-      this.infoHashByObfuscatedHash.set(infoHashKey(obfuscatedInfoHash(infoHash)), infoHash)
+      const key = infoHashKey(infoHash)
+      this.torrents.set(key, torrent)
+      this.keysByObfuscatedKey.set(infoHashKey(obfuscatedInfoHash(infoHash)), key)
     }
   }
 
@@ -184,7 +185,7 @@ export class ConnectionManager {
     for (const infoHash of torrent.infoHashes) {
       if (this.torrents.get(infoHashKey(infoHash)) !== torrent) continue
       this.torrents.delete(infoHashKey(infoHash))
-      this.infoHashByObfuscatedHash.delete(infoHashKey(obfuscatedInfoHash(infoHash)))
+      this.keysByObfuscatedKey.delete(infoHashKey(obfuscatedInfoHash(infoHash)))
     }
   }
 
@@ -382,7 +383,10 @@ export class ConnectionManager {
       else if (!isPlaintext)
         new MseReceiver(
           transport,
-          (name) => this.infoHashByObfuscatedHash.get(infoHashKey(name)) ?? null,
+          (name) => {
+            const key = this.keysByObfuscatedKey.get(infoHashKey(name))
+            return key === undefined ? null : Uint8Array.fromBase64(key)
+          },
           this.encryption === 'require',
           {
             onEstablished: (established, first) =>

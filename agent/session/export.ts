@@ -6,7 +6,7 @@ import { type Bencode, decodeMembers, encode } from '@skep/wire/bittorrent/benco
 import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
-import { readTorrent, STORED_TORRENT_PARSE_LIMITS } from './sources.ts'
+import { readStoredMetadata, STORED_TORRENT_PARSE_LIMITS } from './sources.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
 const TRACKER_BENCODE_KEYS = ['announce', 'announce-list']
@@ -66,7 +66,7 @@ export function exportForSharing(
     omittedTrackersCount === 0 &&
     !isPersonal &&
     urls.every((url) => inFile.includes(url)) &&
-    readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS)
+    readStoredMetadata(bytes)
       .tiers.flat()
       .every((url) => urls.includes(url))
   for (const field of [...leftOut, ...TRACKER_BENCODE_KEYS]) fields.delete(field)

@@ -70,7 +70,7 @@ export async function editTrackers(
   if (edit.replace !== undefined || edit.remove?.length) await entry.replaceUrls(lists)
   else if (edit.add?.length) await entry.updateRecord(lists)
   const own = tiersByAnnounceUrl(entry.record, extraTrackerUrls)
-  const shared = isSourceAllowed('other-trackers', entry.contents?.private ?? false) ? extraTrackerUrls : []
+  const shared = isSourceAllowed('other-trackers', entry.isPrivate) ? extraTrackerUrls : []
   const running = new Map(trackerRows(entry.trackerStatuses(true), now()).map((row) => [row.url, row]))
   const unknown = { problem: null, lastEndpoint: null, seeders: null, leechers: null, nextAt: null }
   return {

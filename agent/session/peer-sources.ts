@@ -44,7 +44,7 @@ export const recentPeersOf = ({ torrent }: TorrentRun): Candidate[] =>
 /** The torrent that peers are discovered for. */
 type DiscoveryOwner = {
   readonly record: TorrentRecord
-  readonly contents: { readonly private: boolean } | null
+  readonly isPrivate: boolean
   readonly infoHashes: readonly Uint8Array[]
   readonly runningTorrent: TorrentRun | null
   readonly metadataDownload: MetadataDownload | null
@@ -64,8 +64,8 @@ export function startPeriodicScrape(
   { trackerClient, extraTrackerUrls }: SessionContext,
   owner: DiscoveryOwner,
 ): PeerDiscovery {
-  const { record, infoHashes, contents } = owner
-  const others = isSourceAllowed('other-trackers', contents?.private ?? false) ? extraTrackerUrls : []
+  const { record, infoHashes, isPrivate } = owner
+  const others = isSourceAllowed('other-trackers', isPrivate) ? extraTrackerUrls : []
   let views: readonly TrackerStatus[] = []
   trackerClient.addToAllowlist(record.trackers)
   const ownUrls = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackerUrls]).flat()
@@ -96,7 +96,8 @@ export function addDhtNodes(
 
 /** Announces a torrent to all permitted sources. As a class, it needs few closures per dormant torrent. */
 export class ActiveDiscovery {
-  readonly infoHashes: readonly Uint8Array[]
+  /** In hex, because a `Uint8Array` takes five times as much memory. */
+  private readonly swarms: readonly string[]
   readonly private: boolean
   private readonly context: SessionContext
   private readonly owner: DiscoveryOwner
@@ -105,31 +106,24 @@ export class ActiveDiscovery {
   readonly announcer: TorrentAnnouncer
   private readonly dhtTorrents: readonly ScheduledTorrent[] = []
   /** Announce tiers of the clusters discovered on the local network. */
-  private localTiers: readonly (readonly string[])[] = []
+  private localTiers: readonly (readonly string[])[] | undefined
   /** Checksums of the peers that the DHT has returned in this period, since the torrent is complete. */
   private knownDhtPeers?: { readonly period: number; readonly keys: number[] }
   private readonly leaveClusters: (() => void) | undefined
   private readonly leaveLsd: (() => void) | undefined
 
   constructor(context: SessionContext, owner: DiscoveryOwner, infoHashes: readonly Uint8Array[]) {
-    const { trackerClient, dht, lsd, lanTrackerDiscovery, peerManager } = context
+    const { trackerClient, dht, lsd, lanTrackerDiscovery } = context
     this.context = context
     this.owner = owner
-    this.infoHashes = infoHashes
-    this.private = owner.contents?.private ?? false
+    this.swarms = infoHashes.map((infoHash) => infoHash.toHex())
+    this.private = owner.isPrivate
     this.recordAtStart = owner.record
     this.announcer = trackerClient.addTorrent(this)
     this.updateTrackers()
     if (dht !== null && isSourceAllowed('dht', this.private))
-      this.dhtTorrents = infoHashes.map((infoHash) =>
-        dht.subscribe({
-          infoHash,
-          listener: peerManager,
-          trackersFail: this.announcer.needsOtherPeerSources(),
-          needsPeers: () => !owner.wasLastDormant && needsPeers(owner.runningTorrent),
-          isDormant: () => owner.wasLastDormant,
-          onPeers: (peers) => this.onDhtPeers(peers),
-        }),
+      this.dhtTorrents = this.swarms.map((swarm) =>
+        dht.subscribe(swarm, this, this.announcer.needsOtherPeerSources()),
       )
     if (isSourceAllowed('other-trackers', this.private) && owner.record.tiers.length === 0)
       this.leaveClusters = lanTrackerDiscovery?.subscribe((tiers) => {
@@ -140,8 +134,30 @@ export class ActiveDiscovery {
       this.leaveLsd = lsd?.subscribe(infoHashes, (peers) => owner.addCandidatePeers('lsd', peers))
   }
 
+  get infoHashes(): Uint8Array[] {
+    return this.swarms.map((swarm) => Uint8Array.fromHex(swarm))
+  }
+
+  get listenPort(): number {
+    return this.context.peerManager.listenPort
+  }
+
+  get isDormant(): boolean {
+    return this.owner.wasLastDormant
+  }
+
+  /** True if the torrent lacks its metadata, or lacks pieces that no peer is sending. */
+  get needsPeers(): boolean {
+    const torrent = this.owner.runningTorrent?.torrent
+    return !(
+      this.isDormant ||
+      torrent?.hasAllWantedPieces ||
+      torrent?.peers.values().some((peer) => peer.amInterested && !peer.peerChoking && !peer.isSnubbed)
+    )
+  }
+
   /** The DHT returns seeders and departed peers at each lookup, so only new peers wake a dormant torrent. */
-  private onDhtPeers(peers: readonly Candidate[]): void {
+  onDhtPeers(peers: readonly Candidate[]): void {
     const { owner } = this
     const period = Math.floor(this.context.now() / DHT_WAKE_PERIOD_MS)
     if (this.knownDhtPeers?.period !== period) this.knownDhtPeers = { period, keys: [] }
@@ -165,12 +181,12 @@ export class ActiveDiscovery {
     const all = [...trackers, ...extraTrackerUrls]
     // A dataset is private, but has no other trackers than those of `--tracker`.
     const usesAll = isSourceAllowed('other-trackers', this.private) || datasetRole === 'version'
-    const extraTiers = (usesAll ? all : trackers).map((url) => [url])
+    const extraTiers: (readonly string[])[] = (usesAll ? all : trackers).map((url) => [url])
     // Skep trackers discovered on the LAN are used only for a torrent without trackers of its own. They are
     // listed after the user's trackers.
     this.announcer.setTiers(
       withPersonalUrls(tiers, all),
-      tiers.length === 0 ? [...extraTiers, ...this.localTiers] : extraTiers,
+      extraTiers.concat((tiers.length === 0 && this.localTiers) || []),
       addedByUser,
     )
   }
@@ -237,11 +253,3 @@ export class ActiveDiscovery {
       this.context.dht!.setTrackersFail(torrent, this.announcer.needsOtherPeerSources())
   }
 }
-
-/** True if the torrent lacks its metadata, or lacks pieces that no peer is sending. */
-const needsPeers = (run: TorrentRun | null): boolean =>
-  run === null ||
-  !(
-    run.torrent.hasAllWantedPieces ||
-    run.torrent.peers.values().some((peer) => peer.amInterested && !peer.peerChoking && !peer.isSnubbed)
-  )

@@ -15,7 +15,7 @@ import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/owne
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
 import { TorrentScheduler } from './scheduler.ts'
-import { readTorrent, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from './sources.ts'
+import { readStoredMetadata, type TorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
 import { CommandError } from './state/command-error.ts'
 import { agentStoppingError } from './state/errors.ts'
@@ -26,7 +26,6 @@ import {
   mergeNewWebSeeds,
   RECORD_DEFAULTS,
   type TorrentRecord,
-  withSeedingTimes,
 } from './state/state-store.ts'
 import { summarizeKeptFiles } from './status.ts'
 import { TorrentHandle, type TorrentIndexes } from './torrent-handle.ts'
@@ -35,7 +34,7 @@ import { TorrentHandle, type TorrentIndexes } from './torrent-handle.ts'
 const TICK_INTERVAL_MS = 1000
 /** Interval between saves of the transfer counters, in milliseconds. */
 const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
-const SAVE_SEEDING_TIMES_INTERVAL_MS = 3_600_000
+const SAVE_SUMMARIES_INTERVAL_MS = 3_600_000
 /**
  * Every `FILE_SCAN_INTERVAL_MS`, up to `FILES_PER_SCAN` files of awake torrents are checked for changes by
  * other programs, and about as many of dormant ones.
@@ -102,16 +101,17 @@ export class Session {
     const all = await recordStore.loadAll((path, reason) =>
       log.error({ path, reason }, 'cannot load a torrent'),
     )
-    const times = await recordStore.loadSeedingTimes()
+    const summaries = await recordStore.loadSummaries()
     for (const record of all) {
-      const bytes = await recordStore.readTorrentFile(record.infoHash)
+      const summary = summaries[record.infoHash]
+      const isCurrent = summary?.addedAt === record.addedAt && summary.seedingSeconds >= record.seedingSeconds
+      const { outline, ...times } = isCurrent ? summary : {}
       let entry: TorrentHandle | undefined
       try {
-        const contents =
-          bytes === null ? null : readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS).file!.contents
+        const bytes = outline ? null : await recordStore.readTorrentFile(record.infoHash)
         entry = new TorrentHandle(
-          { ...withSeedingTimes(record, times), ...overrides },
-          contents,
+          { ...record, ...times, ...overrides },
+          bytes ? readStoredMetadata(bytes) : outline,
           this.context,
           this.indexes,
         )
@@ -124,7 +124,7 @@ export class Session {
     }
     this.scheduler.planQueue()
     this.intervalTimers.push(setInterval(() => this.tick(), TICK_INTERVAL_MS))
-    this.intervalTimers.push(setInterval(() => void this.saveSeedingTimes(), SAVE_SEEDING_TIMES_INTERVAL_MS))
+    this.intervalTimers.push(setInterval(() => void this.saveSummaries(), SAVE_SUMMARIES_INTERVAL_MS))
     this.intervalTimers.push(setInterval(() => void this.saveTransferCounters(), SAVE_COUNTERS_INTERVAL_MS))
     // Finish removals that a crash interrupted. They delete only files that the agent created, even if
     // `--adopted` was given, because the user may have added files since.
@@ -168,14 +168,15 @@ export class Session {
     for (const entry of [...this.indexes.awake]) await entry.saveTransferCounters()
   }
 
-  private async saveSeedingTimes(): Promise<void> {
+  private async saveSummaries(): Promise<void> {
     const { recordStore, now, log } = this.context
-    const times = Array.from(this.torrents.values(), ({ record, activity }) => {
+    const summaries = Array.from(this.torrents.values(), ({ record, activity, fileManager }) => {
       const { seedingSeconds, idleSeconds } = activity.fieldsToSave(now())
-      return [record.infoHash, [record.addedAt, seedingSeconds, idleSeconds]]
+      const outline = fileManager && 'fingerprint' in fileManager.outline ? fileManager.outline : undefined
+      return [record.infoHash, { addedAt: record.addedAt, seedingSeconds, idleSeconds, outline }]
     })
     await recordStore
-      .saveSeedingTimes(Object.fromEntries(times))
+      .saveSummaries(Object.fromEntries(summaries))
       .catch(({ message }: Error) => log.warn(message))
   }
 
@@ -209,7 +210,7 @@ export class Session {
     if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, record, options)
     if (this.torrents.size >= MAX_TORRENTS)
       throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
-    const entry = new TorrentHandle(record, file?.contents ?? null, this.context, this.indexes)
+    const entry = new TorrentHandle(record, file?.contents, this.context, this.indexes)
     entry.hashingStartedAtMs = options.hashingStartedAtMs ?? null
     if (options.importedFiles) fillLedgerWithImportedFiles(entry.fileManager!.ledger, options.importedFiles)
     // Register the torrent before the first await, so that concurrent `add` commands create it only once.
@@ -273,7 +274,7 @@ export class Session {
     const result = { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
     if (options.keepsExisting) return result
     // A private torrent accepts new trackers only from the user.
-    const urls = entry.contents?.private === true ? RECORD_DEFAULTS : found
+    const urls = entry.isPrivate ? RECORD_DEFAULTS : found
     const more = mergeNewTrackers(entry.record, added.trackers, urls.tiers)
     if (more !== null) await entry.updateRecord(more)
     const webSeeds = mergeNewWebSeeds(entry.record, found.webSeeds)
@@ -375,7 +376,8 @@ export class Session {
    * use files of `entries`, so that they are not deleted.
    */
   private async checkPausedCrossSeeds(entries: readonly TorrentHandle[]): Promise<void> {
-    const lengthsOf = ({ contents }: TorrentHandle) => contents?.files.map((file) => file.lengthBytes) ?? []
+    const lengthsOf = ({ fileManager }: TorrentHandle) =>
+      fileManager?.outline.files.map((file) => file.lengthBytes) ?? []
     const lengths = new Set(entries.flatMap(lengthsOf))
     for (const other of this.torrents.values()) {
       const files = other.fileManager
@@ -451,7 +453,7 @@ export class Session {
     const stopAll = (entries: Iterable<TorrentHandle>) =>
       Array.from(entries, (entry) => entry.stopPermanently())
     // Save all state before the `stopped` announces of the dormant torrents compete with it.
-    await Promise.all([this.saveSeedingTimes(), ...stopAll(this.indexes.awake)])
+    await Promise.all([this.saveSummaries(), ...stopAll(this.indexes.awake)])
     await Promise.all(stopAll(this.torrents.values()))
     await this.lastQueuedRemoval
   }

@@ -49,6 +49,10 @@ export type TorrentSource = {
   readonly file: { readonly bytes: Uint8Array; readonly contents: Metainfo } | null
 }
 
+/** Parses a .torrent file that the agent has stored. Throws if it is invalid. */
+export const readStoredMetadata = (bytes: Uint8Array): Metainfo =>
+  readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS).file!.contents
+
 type AddCommandSource = Extract<Command, { command: 'add' }>['source']
 
 /** Resolves a source that the user has named. Rejects if it is invalid or cannot be downloaded. */

@@ -18,6 +18,7 @@ import { clientNameOf } from '@skep/wire/bittorrent/peer-id.ts'
 import { type TrackerStatus, trackerOrigin } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
+import type { ContentsOutline } from '../storage/guard/ledger.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Peer } from '../torrent/state/peer.ts'
 import { priorityOfPieces } from '../torrent/state/priorities.ts'
@@ -76,6 +77,8 @@ type TorrentRowInput = Pick<
   'state' | 'problem' | 'hasConflict' | 'slowed' | 'goalReached' | 'path' | 'queuePosition' | 'peers'
 > & {
   readonly record: TorrentRecord
+  readonly outline: ContentsOutline | undefined
+  /** The metadata, if the verified pieces are known. */
   readonly contents: Contents | null
   /** The running torrent with its peer connections, or null if it is not running. */
   readonly runningTorrent: TorrentRun | null
@@ -90,9 +93,10 @@ type TorrentRowInput = Pick<
 export function torrentRow(input: TorrentRowInput): TorrentRow {
   const {
     record,
+    outline,
     contents,
     runningTorrent,
-    bitfieldWhenStopped,
+    bitfieldWhenStopped: _,
     state,
     checkProgress,
     trackerStatuses,
@@ -105,9 +109,9 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     up += peer.uploadBytesPerSecond
     if (peer.bitfield === null) connectedSeeds++
   }
-  const sizeBytes = contents === null ? 0 : unskippedFilesBytes(contents, record.files)
+  const sizeBytes = outline === undefined ? 0 : unskippedFilesBytes(outline, record.files)
   const bytesLeft = contents === null ? 0 : Math.min(sizeBytes, missingWantedBytes(contents, input))
-  const known = runningTorrent !== null || bitfieldWhenStopped !== null
+  const known = contents !== null
   const progress = !known
     ? Number(record.completedAt !== null)
     : sizeBytes === 0
@@ -128,7 +132,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     secondsLeft: state === 'downloading' ? estimateSecondsLeft(bytesLeft, down) : null,
     addedAt: record.addedAt,
     completedAt: record.completedAt,
-    private: contents?.private ?? false,
+    private: outline?.private ?? false,
     sequential: record.sequential,
     labels: record.labels,
     downLimit: record.downLimit,
@@ -138,7 +142,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     category: record.category,
     autoManaged: record.autoManaged,
     infoHashV2: record.infoHashV2,
-    totalBytes: contents?.lengthBytes ?? null,
+    totalBytes: outline?.lengthBytes ?? null,
     leftBytes: known || record.published || record.completedAt !== null ? bytesLeft : sizeBytes,
     tracker: firstTrackerUrl === undefined ? null : trackerOrigin(firstTrackerUrl),
     connectedSeeds,
@@ -269,9 +273,8 @@ function peerRow(
 export function pieceMap(
   { piecesCount, pieceLengthBytes }: Contents,
   run: TorrentRun | null,
-  stoppedHave: Uint8Array | null,
+  have: Uint8Array | null,
 ): { readonly pieces?: PieceMap } {
-  const have = run?.torrent.have ?? stoppedHave
   if (have === null) return {}
   const counts = new Uint8Array(piecesCount)
   const partial = run === null ? [] : fillAvailabilityListPartial(run.torrent, counts)

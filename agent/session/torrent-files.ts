@@ -1,11 +1,13 @@
 // Connects a torrent of the session to its files. It loads the ownership ledger, and moves, renames and
 // deletes files while the torrent is closed. The ownership rules are in agent/storage/ownership/.
 
+import { readFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
 import type { Command, KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
 import {
   directoryIdOf,
@@ -21,7 +23,6 @@ import { readFileIfExists } from '../storage/fs/state-files.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
 import { firstPathComponent } from '../storage/guard/registry.ts'
-import type { SharedDiskResources } from '../storage/io/disk.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
 import { decodeResumeData, encodeResumeData } from '../storage/io/resume.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
@@ -43,16 +44,15 @@ import {
 import { countSetBits } from '../torrent/state/bitfield.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import type { SessionContext } from './context.ts'
-import type { TorrentRecord } from './state/state-store.ts'
+import { readStoredMetadata } from './sources.ts'
+import type { DormantOutline, TorrentRecord } from './state/state-store.ts'
 
-/** Metadata with the v2 piece layers, if they are known. */
-type MetadataWithPieceLayers = Contents & { readonly pieceLayers?: ReadonlyMap<string, Uint8Array> }
+/** Torrent metadata. A torrent from a magnet link initially has no piece layers. */
+export type KnownMetadata = Contents &
+  Partial<Pick<Metainfo, 'pieceLayers' | 'nodes' | 'comment' | 'createdBy' | 'createdAtMs'>>
 
-/** The current record and metadata of the torrent that the files belong to. */
-export type OwningTorrent = {
-  readonly record: TorrentRecord
-  readonly contents: MetadataWithPieceLayers | null
-}
+/** The torrent that the files belong to. */
+type OwningTorrent = { readonly record: TorrentRecord; readonly wasLastDormant: boolean }
 
 export type FileRename = Pick<Extract<Command, { command: 'rename' }>, 'file' | 'name' | 'directory'>
 
@@ -66,21 +66,42 @@ const describeFile = (file: FileState | null): string | null =>
 
 export class TorrentFiles {
   readonly ledger: OwnershipLedger
+  /** The metadata, or only its outline if the rest is on disk. */
+  outline: KnownMetadata | DormantOutline
   private readonly owner: OwningTorrent
-  private readonly disk: SharedDiskResources
-  private readonly resumeDataPath: string
-  private readonly verifyLazily: boolean
+  private readonly context: SessionContext
+  private cachedContents: WeakRef<KnownMetadata> | undefined
 
-  /** The torrent's metadata must already be known. */
-  constructor(owner: OwningTorrent, { peerManager: { disk }, recordStore, verifiesLazily }: SessionContext) {
-    const { infoHash, datasetRole } = owner.record
-    // Pods read a dataset's files directly.
-    this.verifyLazily = verifiesLazily && datasetRole === null
+  constructor(owner: OwningTorrent, outline: KnownMetadata | DormantOutline, context: SessionContext) {
     this.owner = owner
-    this.disk = disk
-    this.resumeDataPath = recordStore.pathOf(infoHash, 'resume')
-    this.ledger = new OwnershipLedger(owner.contents!, recordStore.pathOf(infoHash, 'files'))
-    disk.registry.ledgers.add(this.ledger)
+    this.outline = outline
+    this.context = context
+    this.ledger = new OwnershipLedger(this, context.recordStore.pathOf(owner.record.infoHash, 'files'))
+    this.disk.registry.ledgers.add(this.ledger)
+  }
+
+  /** The metadata. Throws if it is not in memory and the .torrent file cannot be read. */
+  get contents(): KnownMetadata {
+    if ('infoBytes' in this.outline) return this.outline
+    const path = this.context.recordStore.pathOf(this.owner.record.infoHash, 'torrent')
+    const contents = this.cachedContents?.deref() ?? readStoredMetadata(readFileSync(path))
+    // A program that lists the files of every torrent must not bring all piece hashes back into memory.
+    if (this.owner.wasLastDormant) this.cachedContents = new WeakRef(contents)
+    else this.outline = contents
+    return contents
+  }
+
+  private get disk() {
+    return this.context.peerManager.disk
+  }
+
+  private get resumeDataPath(): string {
+    return this.context.recordStore.pathOf(this.owner.record.infoHash, 'resume')
+  }
+
+  /** False for a dataset, whose files pods read directly. */
+  private get verifyLazily(): boolean {
+    return this.context.verifiesLazily && this.owner.record.datasetRole === null
   }
 
   /** Loads the file ownership ledger. */
@@ -126,6 +147,7 @@ export class TorrentFiles {
   /** True if the torrent has an incomplete file at or below `path` that it would continue to write. */
   isDownloadingInto(path: string): boolean {
     const { ledger } = this
+    if (this.owner.wasLastDormant) return false
     const { contents, verifiedBitfield } = ledger
     const { completedAt, files: priorities } = this.owner.record
     const layout = new FileLayout(contents)
@@ -140,28 +162,34 @@ export class TorrentFiles {
 
   /** Returns the bitfield of verified pieces from the resume data, or null if there is no resume data. */
   async loadSavedBitfield(): Promise<Uint8Array | null> {
-    return (await loadResumeData(this.ledger.contents, this.resumeDataPath))?.have ?? null
+    return (await loadResumeData(this.contents, this.resumeDataPath))?.have ?? null
   }
 
   /**
-   * Returns the bitfield and the files' fingerprint if the resume data has all pieces and no file must be
-   * hashed now. Otherwise, or if the torrent has too many files to be dormant, returns null.
+   * Returns the torrent's outline if the resume data has all pieces and no file must be hashed now.
+   * Otherwise, or if the torrent has too many files to be dormant, returns null.
    */
-  async checkCompleteAndUnchanged(): Promise<{ have: Uint8Array; fingerprint: number } | null> {
-    const { contents, files, hasFinalPaths, isUncheckedSinceLoad } = this.ledger
-    if (!hasFinalPaths || contents.files.length > MAX_FILES_OF_DORMANT_TORRENT) return null
+  async checkCompleteAndUnchanged(): Promise<DormantOutline | null> {
+    const { outline, ledger } = this
+    const { files, hasFinalPaths, isUncheckedSinceLoad } = ledger
+    if (!hasFinalPaths || outline.files.length > MAX_FILES_OF_DORMANT_TORRENT) return null
     if (files.some(({ dirty, transfer, differs }) => transfer || differs || (dirty && isUncheckedSinceLoad)))
       return null
-    const bytes = await readFileIfExists(this.resumeDataPath).catch(() => null)
+    const stats = await this.statFiles()
+    const fingerprint = await this.fingerprint(stats)
+    if ('fingerprint' in outline && outline.fingerprint === fingerprint) return outline
+    const { contents } = this
+    const bytes = await readFileIfExists(this.resumeDataPath)
     const saved = bytes && decodeResumeData(contents, bytes)
     if (saved === null || saved.unverifiedFiles.size > 0 || countSetBits(saved.have) < contents.piecesCount)
       return null
-    const stats = await this.statFiles()
     const isTrusted = this.verifyLazily ? hasSameSize : isFileStatUnchanged
-    const isUnchanged = contents.files.every(
-      ({ padding }, file) => padding || isTrusted(saved.fileStats[file]!, stats[file]!),
+    if (
+      !contents.files.every(({ padding }, file) => padding || isTrusted(saved.fileStats[file], stats[file]))
     )
-    return isUnchanged ? { have: saved.have, fingerprint: await this.fingerprint(stats) } : null
+      return null
+    const outlines = contents.files.map(({ lengthBytes, padding }) => ({ lengthBytes, padding }))
+    return { private: contents.private, lengthBytes: contents.lengthBytes, files: outlines, fingerprint }
   }
 
   /** Returns a checksum of the files' metadata, by default of the current one. */
@@ -170,20 +198,18 @@ export class TorrentFiles {
   }
 
   private statFiles(): Promise<(FileState | null)[]> {
-    const { ledger } = this
-    return statRegularFiles(
-      ledger.contents.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))),
-    )
+    const { ledger, outline } = this
+    return statRegularFiles(outline.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))))
   }
 
   /** Returns a file's path below the download directory. Before the first start, it is the expected one. */
   relativePathOf(file: number): string {
-    const { hasFinalPaths, files, contents } = this.ledger
+    const { hasFinalPaths, files } = this.ledger
     const { customPaths, contentLayout } = this.owner.record
     if (hasFinalPaths) return files[file]!.path
     return (
       customPaths[file] ??
-      pathAsInTorrent(contents, file, contentLayout)
+      pathAsInTorrent(this.contents, file, contentLayout)
         .map((name) => sanitizeFileName(name, POSIX_RULES))
         .join(sep)
     )
@@ -191,9 +217,9 @@ export class TorrentFiles {
 
   /** The path of the torrent's only file, or else of the directory that has all of its files. */
   get contentPath(): string | null {
-    const { hasFinalPaths, files, contents } = this.ledger
-    const isVisible = ({ padding }: Contents['files'][number]): boolean => !padding
-    const [first, last] = [contents.files.findIndex(isVisible), contents.files.findLastIndex(isVisible)]
+    const { hasFinalPaths, files, outline } = this.ledger
+    const isVisible = ({ padding }: { padding: boolean }): boolean => !padding
+    const [first, last] = [outline.files.findIndex(isVisible), outline.files.findLastIndex(isVisible)]
     if (first < 0) return null
     const root = hasFinalPaths ? files[first]!.root : this.owner.record.folder
     const path = this.relativePathOf(first)
@@ -202,7 +228,7 @@ export class TorrentFiles {
     const prefix = top + sep
     // Expected paths are costly to compute, so the last one stands for the others.
     for (let file = hasFinalPaths ? first : last; file <= last; file++)
-      if (!contents.files[file]!.padding && !this.relativePathOf(file).startsWith(prefix)) return root
+      if (!outline.files[file]!.padding && !this.relativePathOf(file).startsWith(prefix)) return root
     return join(root, top)
   }
 
@@ -220,7 +246,7 @@ export class TorrentFiles {
   }
 
   private preferredPathsIn(root: string): Promise<string[]> {
-    return preferredFilePaths(this.ledger.contents, root, this.owner.record)
+    return preferredFilePaths(this.contents, root, this.owner.record)
   }
 
   /** Moves the files to the directory `root`, and returns those that also remain at the old location. */
@@ -303,7 +329,7 @@ export class TorrentFiles {
   }
 
   private loadTorrentData(operation: FileOperationControls): Promise<TorrentFilesContext> {
-    const contents = this.owner.contents!
+    const { contents } = this
     const { infoHashV2, pieceLayers = new Map() } = contents
     const roots = infoHashV2 === null ? {} : { v2PieceRoots: new PieceRoots(contents, pieceLayers, hash) }
     return loadTorrentFilesContext(contents, this.disk, { ...this.storeOptions, ...operation, ...roots })

@@ -13,7 +13,7 @@ import type {
   TorrentState,
 } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
+import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
@@ -23,6 +23,7 @@ import { mountPointOf } from '../storage/fs/mount-points.ts'
 import { DataUnavailableError } from '../storage/guard/errors.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
+import { fullBitfield } from '../torrent/state/bitfield.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import type { SessionContext } from './context.ts'
 import {
@@ -58,7 +59,12 @@ import {
   withFilePriorityChanges,
   withPeerSettings,
 } from './state/priorities.ts'
-import { handshakeInfoHashes, mergeTorrentFileUrls, type TorrentRecord } from './state/state-store.ts'
+import {
+  type DormantOutline,
+  handshakeInfoHashes,
+  mergeTorrentFileUrls,
+  type TorrentRecord,
+} from './state/state-store.ts'
 import { streamableFileOf } from './state/stream-reader.ts'
 import {
   fileRows,
@@ -74,14 +80,11 @@ import {
   type FileOperationControls,
   type FileRename,
   fileMetadataFingerprint,
+  type KnownMetadata,
   TorrentFiles,
 } from './torrent-files.ts'
 
 type PriorityChanges = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
-
-/** Torrent metadata. A torrent from a magnet link initially has no piece layers. */
-type KnownMetadata = Contents &
-  Partial<Pick<Metainfo, 'pieceLayers' | 'nodes' | 'comment' | 'createdBy' | 'createdAtMs'>>
 
 /** A complete torrent becomes dormant this long after it last had a peer or a stream. */
 const DORMANT_AFTER_SECONDS = 30
@@ -100,8 +103,6 @@ export type TorrentIndexes = {
 
 export class TorrentHandle {
   record: TorrentRecord
-  /** The metadata, or null while only the info-hash is known. */
-  contents: KnownMetadata | null
   /** Manages the torrent's files on disk. Null until the metadata is known. */
   fileManager: TorrentFiles | null
   /**
@@ -139,21 +140,35 @@ export class TorrentHandle {
 
   constructor(
     record: TorrentRecord,
-    contents: KnownMetadata | null,
+    outline: KnownMetadata | DormantOutline | undefined,
     context: SessionContext,
     indexes: TorrentIndexes,
   ) {
     this.record = record
-    this.contents = contents
     this.context = context
     this.indexes = indexes
     this.eventLog = new EventLog(context.now)
     this.activity = new TorrentActivity(record)
     // Repeat an interrupted `verify`, but without `--overwrite`: the user may have edited the files since.
     this.pendingRecheck = record.verifying ? {} : null
-    this.needsReopen = contents !== null && record.previousFolders.length > 0
-    this.fileManager = contents === null ? null : new TorrentFiles(this, context)
+    this.needsReopen = outline !== undefined && record.previousFolders.length > 0
+    this.fileManager = outline ? new TorrentFiles(this, outline, context) : null
     this.updateIndexes()
+  }
+
+  /** The metadata, or null while only the info-hash is known. A dormant torrent reads it from disk. */
+  get contents(): KnownMetadata | null {
+    return this.fileManager?.contents ?? null
+  }
+
+  get isPrivate(): boolean {
+    return this.fileManager?.outline.private ?? false
+  }
+
+  /** The metadata if it is in memory. */
+  private get loadedContents(): KnownMetadata | null {
+    const outline = this.fileManager?.outline
+    return outline && 'infoBytes' in outline ? outline : null
   }
 
   private enter(phase: Phase): void {
@@ -170,7 +185,7 @@ export class TorrentHandle {
     if (this.phase.kind === 'dormant' || isStoppedSeed || this.isStoppedPermanently) awake.delete(this)
     else awake.add(this)
     const { infoHash, infoHashV2 } = this.record
-    const v1 = infoHashV2 === null ? infoHash : (this.contents?.infoHashV1?.toHex() ?? infoHash)
+    const v1 = infoHashV2 === null ? infoHash : (this.loadedContents?.infoHashV1?.toHex() ?? infoHash)
     for (const key of [v1, infoHashV2?.slice(0, infoHash.length) ?? infoHash])
       if (this.isStoppedPermanently) hybrids.delete(key)
       else if (key !== infoHash) hybrids.set(key, this)
@@ -224,7 +239,7 @@ export class TorrentHandle {
   get infoHashes(): Uint8Array[] {
     if (this.record.datasetRole === 'version')
       return [this.context.datasetAccess.swarmIdOf(this.record.infoHash)]
-    return this.contents === null ? handshakeInfoHashes(this.record) : swarmHashes(this.contents)
+    return this.loadedContents ? swarmHashes(this.loadedContents) : handshakeInfoHashes(this.record)
   }
 
   /**
@@ -259,14 +274,14 @@ export class TorrentHandle {
     if (this.isStoppedPermanently) this.abortCheck()
     return this.enqueue(async () => {
       if (this.needsReopen) await this.close()
-      if (this.contents === null && this.shouldRun) this.startMetadataDownload()
+      if (this.fileManager === null && this.shouldRun) this.startMetadataDownload()
       else if (
         (this.shouldRun || ((this.needsReopen || this.needsFirstCheck) && !this.isStoppedPermanently)) &&
         this.runningTorrent === null &&
         !this.isDormant &&
         !(await this.sleepIfUnchanged())
       )
-        await this.checkFilesAndStart(this.contents!)
+        await this.checkFilesAndStart()
       if (!this.shouldRun) await this.stopTransfers()
       this.cachedStatusRow = null
     })
@@ -286,18 +301,17 @@ export class TorrentHandle {
       // The agent keeps dialing a pinned peer.
       !Object.values(this.record.peers).some(({ priority }) => priority === 'pin') &&
       (this.runningTorrent?.isIdleSeed ?? this.phase === STOPPED)
-    const found = maySleep() ? await this.fileManager!.checkCompleteAndUnchanged() : null
-    if (found === null || !maySleep()) return false
-    const { runningTorrent: run, context, contents, record } = this
-    const listener = new DormantTorrent(
-      this.peerDiscovery?.infoHashes ?? this.infoHashes,
-      this,
-      context.peerManager,
-    )
+    const files = this.fileManager!
+    const outline = maySleep() ? await files.checkCompleteAndUnchanged().catch(() => null) : null
+    if (outline === null || !maySleep()) return false
+    const { runningTorrent: run, context, record } = this
+    const listener = new DormantTorrent(this, context.peerManager)
     context.peerManager.connectionManager.register(listener)
-    this.bitfieldWhenStopped = found.have
-    this.enter({ kind: 'dormant', listener, fingerprint: found.fingerprint })
-    if (run === null) this.startSeekingPeers(contents!, listener.infoHashes)
+    // A hybrid torrent that was added by its v2 info-hash has its v1 info-hash only in the metadata.
+    if (this.infoHashes[0]!.toHex() === record.infoHash) files.outline = outline
+    this.bitfieldWhenStopped = null
+    this.enter({ kind: 'dormant', listener, fingerprint: outline.fingerprint })
+    if (run === null) this.startSeekingPeers(this.infoHashes)
     else {
       const hasNews = run.torrent.uploadedBytes + run.torrent.downloadedBytes + record.recentPeers.length > 0
       await Promise.all([hasNews && this.saveRun(run), context.peerManager.closeTorrent(run)])
@@ -310,7 +324,7 @@ export class TorrentHandle {
   /** Opens a dormant torrent. Resolves with the running torrent, or with null if it does not run. */
   wake(): Promise<TorrentRun | null> {
     return this.enqueue(async () => {
-      if (this.isDormant && this.shouldRun) await this.checkFilesAndStart(this.contents!)
+      if (this.isDormant && this.shouldRun) await this.checkFilesAndStart()
       if (this.phase.kind === 'running') this.phase.secondsUntilDormant = DORMANT_AFTER_SECONDS
       return this.runningTorrent
     })
@@ -478,7 +492,7 @@ export class TorrentHandle {
     const { phase } = this
     if (phase.kind !== 'dormant') return 0
     if ((await this.fileManager!.fingerprint()) !== phase.fingerprint) void this.wake()
-    return this.contents!.files.length
+    return this.fileManager!.outline.files.length
   }
 
   private restart(): void {
@@ -694,8 +708,7 @@ export class TorrentHandle {
       if (this.contents !== null || this.isStoppedPermanently) return false
       await this.context.recordStore.saveTorrentFile(this.record.infoHash, torrent)
       const { link, paused, untilMetadata } = this.record
-      this.contents = contents
-      this.fileManager = new TorrentFiles(this, this.context)
+      this.fileManager = new TorrentFiles(this, contents, this.context)
       this.context.log.info({ torrent: contents.name }, 'metadata received')
       this.eventLog.add('metadata')
       const saved = this.updateRecord({
@@ -715,7 +728,7 @@ export class TorrentHandle {
 
   /** Saves the piece layers of a v2 torrent. They complete the .torrent file for restarts and exports. */
   private async onPieceLayers(contents: KnownMetadata): Promise<void> {
-    this.contents = contents
+    this.fileManager!.outline = contents
     // With the piece hashes known, a restart can check the files that already exist on disk.
     if (!this.fileManager!.ledger.hasFinalPaths) this.restart()
     const { infoHash, tiers } = this.record
@@ -742,11 +755,11 @@ export class TorrentHandle {
     await this.close()
     if (this.isStoppedPermanently) return
     this.eventLog.add(this.record.paused ? 'paused' : 'queued')
-    this.bitfieldWhenStopped ??= (await this.fileManager?.loadSavedBitfield()) ?? null
+    this.bitfieldWhenStopped ??= (await this.fileManager?.loadSavedBitfield().catch(() => null)) ?? null
     this.peerDiscovery = startPeriodicScrape(this.context, this)
   }
 
-  private async checkFilesAndStart(contents: KnownMetadata): Promise<void> {
+  private async checkFilesAndStart(): Promise<void> {
     const { phase: previous, pendingRecheck } = this
     const files = this.fileManager!
     const operation = this.beginFileOperation()
@@ -759,7 +772,7 @@ export class TorrentHandle {
       else if ((await files.folderToCheck()) === finalFolder)
         await this.updateRecord({ folder: finalFolder, finalFolder: null })
       if (this.shouldRun || pendingRecheck !== null || this.needsFirstCheck)
-        await this.startRunningTorrent(contents, operation, pendingRecheck)
+        await this.startRunningTorrent(files.contents, operation, pendingRecheck)
     } catch (error) {
       if (!files.ledger.hasFinalPaths) files.ledger.files = []
       await this.close()
@@ -843,7 +856,10 @@ export class TorrentHandle {
     // `--overwrite` applies only to the files that existed at the torrent's first start, so clear it now.
     if (this.record.overwrite && this.fileManager!.ledger.hasFinalPaths)
       await this.updateRecordOrLogError({ overwrite: false })
-    if (this.shouldRun && !(isWaking && this.peerDiscovery)) this.startSeekingPeers(contents, infoHashes)
+    if (this.shouldRun && !(isWaking && this.peerDiscovery)) {
+      this.startSeekingPeers(infoHashes)
+      addDhtNodes(context, contents)
+    }
     const found = run.isComplete && this.record.completedAt === null
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     if (run.torrent.hasAllPieces && this.record.completedEvent === 'waiting')
@@ -854,10 +870,9 @@ export class TorrentHandle {
     else if (found) await this.onDownloadComplete()
   }
 
-  private startSeekingPeers(contents: KnownMetadata, infoHashes: readonly Uint8Array[]): void {
+  private startSeekingPeers(infoHashes: readonly Uint8Array[]): void {
     this.eventLog.add('started')
     this.startDiscovery(infoHashes)
-    addDhtNodes(this.context, contents)
     this.addCandidatePeers('manual', peersInMagnetLink(this.record.link).concat(this.manualPeers ?? []))
     this.addCandidatePeers('resume', this.record.recentPeers)
   }
@@ -886,7 +901,7 @@ export class TorrentHandle {
       isDiscoverable: false,
       intervalMs: run === null ? Infinity : 0,
     })
-    // At shutdown, the session saves the times of all dormant torrents in one file.
+    // At shutdown, the session saves the summaries of all dormant torrents in one file.
     if (run === null && this.isStoppedPermanently) return
     await Promise.all([this.saveRun(run), run && context.peerManager.closeTorrent(run)])
   }
@@ -1040,9 +1055,8 @@ export class TorrentHandle {
    * torrent's private flag or number of info-hashes has changed.
    */
   private startDiscovery(infoHashes: readonly Uint8Array[] = this.infoHashes): void {
-    const { peerDiscovery: current, contents } = this
-    if (current?.private === (contents?.private ?? false) && current.infoHashes?.length === infoHashes.length)
-      return
+    const { peerDiscovery: current } = this
+    if (current?.private === this.isPrivate && current.infoHashes?.length === infoHashes.length) return
     current?.stop()
     this.peerDiscovery = new ActiveDiscovery(this.context, this, infoHashes)
   }
@@ -1118,7 +1132,7 @@ export class TorrentHandle {
     if (this.record.paused) return 'paused'
     if (this.queueStatus.isQueued) return 'queued'
     const { isStalled } = this.queueStatus
-    if (this.contents === null) return isStalled ? 'stalled' : 'metadata'
+    if (this.fileManager === null) return isStalled ? 'stalled' : 'metadata'
     if (this.isDormant) return 'seeding'
     if (this.runningTorrent === null) return this.shouldRun ? 'checking' : 'paused'
     if (this.runningTorrent.finalCheckProgress !== null) return 'checking'
@@ -1145,10 +1159,11 @@ export class TorrentHandle {
   toStatusRow(): TorrentRow {
     const { runningTorrent, cachedStatusRow } = this
     if (cachedStatusRow !== null && this.isCachedRowCurrent(cachedStatusRow)) return cachedStatusRow
-    const { record, contents, bitfieldWhenStopped, state, activity } = this
+    const { record, bitfieldWhenStopped, state, activity } = this
     const next = torrentRow({
       record,
-      contents,
+      outline: this.fileManager?.outline,
+      contents: runningTorrent || bitfieldWhenStopped ? this.contents : null,
       runningTorrent,
       bitfieldWhenStopped,
       state,
@@ -1198,17 +1213,22 @@ export class TorrentHandle {
       ...(isRequested('log') && { log: this.eventLog.entries }),
       ...(isRequested('pieces') &&
         contents !== null &&
-        pieceMap(contents, runningTorrent, this.bitfieldWhenStopped)),
+        pieceMap(contents, runningTorrent, this.verifiedBitfield(contents))),
     }
   }
 
-  private lastFileRows: readonly FileRow[] = []
+  private verifiedBitfield({ piecesCount }: Contents): Uint8Array | null {
+    if (this.wasLastDormant) return fullBitfield(piecesCount)
+    return this.runningTorrent?.torrent.have ?? this.bitfieldWhenStopped
+  }
+
+  private lastFileRows: readonly FileRow[] | undefined
 
   /** Returns the file rows. Unchanged rows keep their object identity. */
   private fileRows(contents: Contents): readonly FileRow[] {
-    const have = this.runningTorrent?.torrent.have ?? this.bitfieldWhenStopped
+    const have = this.verifiedBitfield(contents)
     const rows = fileRows(contents, have, this.record, (file) => this.fileManager!.relativePathOf(file))
-    this.lastFileRows = reuseUnchangedRows(this.lastFileRows, rows)
+    this.lastFileRows = reuseUnchangedRows(this.lastFileRows ?? [], rows)
     return this.lastFileRows
   }
 }

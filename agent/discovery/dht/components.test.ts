@@ -179,13 +179,12 @@ test('saved DHT state restores the node ID and known nodes, and malformed state 
 
 test('in fallback mode a torrent is looked up only while its trackers fail; in mode on, always', () => {
   const torrent = {
-    infoHash: new Uint8Array(20),
-    listener: { listenPort: 1 },
-    needsPeers: () => false,
-    onPeers: () => {},
+    listenPort: 1,
+    needsPeers: false,
+    onDhtPeers() {},
   }
   const schedule = new DhtLookupSchedule('fallback')
-  const open = schedule.add({ ...torrent, trackersFail: false })
+  const open = schedule.add('', torrent, false)
   assert.equal(schedule.takeNextDueTorrent(0), null)
   open.trackersFail = true
   assert.equal(schedule.takeNextDueTorrent(0), open)
@@ -197,17 +196,36 @@ test('in fallback mode a torrent is looked up only while its trackers fail; in m
   assert.equal(schedule.takeNextDueTorrent(14 * MINUTE_MS), null)
   assert.equal(schedule.takeNextDueTorrent(60 * MINUTE_MS), open)
   const always = new DhtLookupSchedule('on')
-  const shared = always.add({ ...torrent, trackersFail: false })
+  const shared = always.add('', torrent, false)
   assert.equal(always.takeNextDueTorrent(0), shared)
 })
 
 test('dormant torrents take turns, are all announced, and do not delay a download', () => {
   const schedule = new DhtLookupSchedule('on')
-  const base = { infoHash: new Uint8Array(20), listener: { listenPort: 1 }, trackersFail: true, onPeers() {} }
+  const base = { listenPort: 1, onDhtPeers() {} }
   let [checks, isStarved] = [0, false]
-  const download = schedule.add({ ...base, needsPeers: () => isStarved })
+  const download = schedule.add(
+    '',
+    {
+      ...base,
+      get needsPeers() {
+        return isStarved
+      },
+    },
+    true,
+  )
   const seeds = Array.from({ length: 2000 }, () =>
-    schedule.add({ ...base, isDormant: () => true, needsPeers: () => ++checks < 0 }),
+    schedule.add(
+      '',
+      {
+        ...base,
+        isDormant: true,
+        get needsPeers() {
+          return ++checks < 0
+        },
+      },
+      true,
+    ),
   )
   for (let second = 0; second < 300; second++)
     for (let due = null; (due = schedule.takeNextDueTorrent(second * 1000)); )
@@ -219,18 +237,12 @@ test('dormant torrents take turns, are all announced, and do not delay a downloa
 })
 
 test('a download that loses its peers is looked up at once, and then with a backoff of up to a minute', () => {
-  let needsPeers = false
+  const subscriber = { listenPort: 1, needsPeers: false, onDhtPeers() {} }
   const schedule = new DhtLookupSchedule('on')
-  const torrent = schedule.add({
-    infoHash: new Uint8Array(20),
-    listener: { listenPort: 1 },
-    trackersFail: true,
-    needsPeers: () => needsPeers,
-    onPeers: () => {},
-  })
+  const torrent = schedule.add('', subscriber, true)
   const lookupSeconds: number[] = []
   for (let second = 0; second < 500; second++) {
-    needsPeers = second >= 300
+    subscriber.needsPeers = second >= 300
     if (schedule.takeNextDueTorrent(second * 1000) === null) continue
     lookupSeconds.push(second)
     schedule.onLookupEnd(torrent, 8, second * 1000, 0)

@@ -37,14 +37,14 @@ for (const [host, bracketed] of [
       openTestDht(t, host, [`${bracketed}:${bootstrapNode.port}`]),
     ]
     const found = Promise.withResolvers<unknown>()
-    const torrent = { infoHash: randomBytes(20), trackersFail: false, needsPeers: () => true }
-    one.subscribe({ ...torrent, listener: { listenPort: 7000 }, onPeers: () => {} })
+    const infoHash = randomBytes(20).toHex()
+    one.subscribe(infoHash, { listenPort: 7000, needsPeers: true, onDhtPeers() {} }, false)
     // Pick the other node's peer by its port, because the results may also include the searcher's own
     // announce.
-    const onPeers = (peers: readonly Candidate[]): void => {
+    const onDhtPeers = (peers: readonly Candidate[]): void => {
       const peer = peers.find(({ port }) => port === 7000)
       if (peer !== undefined) found.resolve(peer)
     }
-    other.subscribe({ ...torrent, listener: { listenPort: 7001 }, onPeers })
+    other.subscribe(infoHash, { listenPort: 7001, needsPeers: true, onDhtPeers }, false)
     assert.deepEqual(await found.promise, { address: host, port: 7000 })
   })

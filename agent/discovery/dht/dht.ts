@@ -12,7 +12,7 @@ import { decodeSavedState, encodeSavedState, MAX_SAVED_NODES } from './persisten
 import {
   DhtLookupSchedule,
   type DhtMode,
-  type DhtTorrent,
+  type DhtSubscriber,
   nextLookupAtMs,
   type ScheduledTorrent,
 } from './schedule.ts'
@@ -199,14 +199,14 @@ export class Dht {
   }
 
   private async searchAndAnnounceTorrent(torrent: ScheduledTorrent): Promise<void> {
-    const { infoHash } = torrent
-    const announcePort = torrent.listener.listenPort
+    const infoHash = Uint8Array.fromHex(torrent.infoHash)
+    const announcePort = torrent.subscriber.listenPort
     const translatePort = (port: number, address: string) => this.options.network.announcedPort(port, address)
     const shouldContinue = () => this.lookupSchedule.shouldUseDhtFor(torrent)
     const onPeers = (found: Endpoint[]): void => {
       const isOther = ({ address, port }: Endpoint): boolean =>
         port !== translatePort(announcePort, address) || address !== this.nodeFor(address)?.externalAddress
-      if (shouldContinue()) torrent.onPeers(found.filter(isOther))
+      if (shouldContinue()) torrent.subscriber.onDhtPeers(found.filter(isOther))
     }
     const searches = this.nodes.map(
       ({ node }) =>
@@ -222,9 +222,9 @@ export class Dht {
   }
 
   /** Looks up and announces a torrent periodically, until `unsubscribe`. */
-  subscribe(torrent: DhtTorrent): ScheduledTorrent {
+  subscribe(infoHash: string, subscriber: DhtSubscriber, trackersFail: boolean): ScheduledTorrent {
     this.scheduleImmediateTick()
-    return this.lookupSchedule.add(torrent)
+    return this.lookupSchedule.add(infoHash, subscriber, trackersFail)
   }
 
   unsubscribe(torrent: ScheduledTorrent): void {

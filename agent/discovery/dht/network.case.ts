@@ -209,13 +209,7 @@ export function followTorrents(
     for (const { address } of peers) foundAddresses.add(address)
   }
   const torrents = infoHashes.map((infoHash) =>
-    schedule.add({
-      infoHash,
-      listener: { listenPort: 7000 },
-      trackersFail: true,
-      needsPeers: () => needsPeers,
-      onPeers,
-    }),
+    schedule.add(infoHash.toHex(), { listenPort: 7000, needsPeers, onDhtPeers: onPeers }, true),
   )
   const tick = (): void => {
     clock.after(200, tick)
@@ -224,7 +218,8 @@ export function followTorrents(
       if (torrent === null) return
       const onEnd = (announced: number) =>
         schedule.onLookupEnd(torrent, announced, clock.now(), random.nextFraction())
-      node.startPeerSearch({ ...torrent, announcePort: 7000, shouldContinue: () => true, onEnd }, clock.now())
+      const search = { infoHash: Uint8Array.fromHex(torrent.infoHash), announcePort: 7000, onPeers, onEnd }
+      node.startPeerSearch({ ...search, shouldContinue: () => true }, clock.now())
     }
   }
   tick()

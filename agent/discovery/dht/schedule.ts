@@ -21,20 +21,21 @@ const MAX_CONCURRENT_LOOKUPS = 12
 const MAX_WATCHED_TORRENTS = 100
 const TORRENTS_PER_TURN = 25
 
-export type DhtTorrent = {
-  /** The 20-byte infohash. For a v2 torrent, it is the truncated SHA-256 hash. */
-  readonly infoHash: Uint8Array
-  /** Has the port to announce, which is read at each lookup. */
-  readonly listener: { readonly listenPort: number }
-  /** True if the torrent's trackers are failing or it has none. */
-  trackersFail: boolean
-  /** Returns true while the torrent is incomplete and no peer sends it data. */
-  readonly needsPeers: () => boolean
-  readonly isDormant?: () => boolean
-  readonly onPeers: (peers: Endpoint[]) => void
+export type DhtSubscriber = {
+  /** The port to announce, which is read at each lookup. */
+  readonly listenPort: number
+  /** True while the torrent is incomplete and no peer sends it data. */
+  readonly needsPeers: boolean
+  readonly isDormant?: boolean
+  onDhtPeers(peers: Endpoint[]): void
 }
 
-export type ScheduledTorrent = DhtTorrent & {
+export type ScheduledTorrent = {
+  /** The infohash as 40 hex digits. For a v2 torrent, it is the truncated SHA-256 hash. */
+  readonly infoHash: string
+  readonly subscriber: DhtSubscriber
+  /** True if the torrent's trackers are failing or it has none. */
+  trackersFail: boolean
   isLookupRunning: boolean
   /** When the last lookup ended, or -Infinity if a lookup is due regardless of that. */
   lookupEndedAtMs: number
@@ -60,14 +61,16 @@ export class DhtLookupSchedule {
     return this.torrents.size
   }
 
-  add(torrent: DhtTorrent): ScheduledTorrent {
+  add(infoHash: string, subscriber: DhtSubscriber, trackersFail: boolean): ScheduledTorrent {
     const added = {
       isLookupRunning: false,
       lookupEndedAtMs: -Infinity,
       retryDelayMs: BASE_RETRY_DELAY_MS,
       jitterFactor: 1,
       announcedNodeCount: 0,
-      ...torrent,
+      infoHash,
+      subscriber,
+      trackersFail,
     }
     this.torrents.add(added)
     this.watched.add(added)
@@ -100,7 +103,8 @@ export class DhtLookupSchedule {
     let found: ScheduledTorrent | null = null
     let earliestMs = now
     for (const torrent of [...this.nextTurn(), ...this.watched]) {
-      if (this.watched.size > MAX_WATCHED_TORRENTS && torrent.isDormant?.()) this.watched.delete(torrent)
+      if (this.watched.size > MAX_WATCHED_TORRENTS && torrent.subscriber.isDormant)
+        this.watched.delete(torrent)
       if (torrent.isLookupRunning || !this.shouldUseDhtFor(torrent)) continue
       const dueAtMs = nextLookupAtMs(torrent)
       // On a tie the newest torrent wins, so that it does not wait for a large library's first announces.
@@ -130,4 +134,6 @@ export class DhtLookupSchedule {
 export const nextLookupAtMs = (torrent: ScheduledTorrent): number =>
   torrent.lookupEndedAtMs +
   torrent.jitterFactor *
-    (torrent.announcedNodeCount === 0 || torrent.needsPeers() ? torrent.retryDelayMs : ANNOUNCE_INTERVAL_MS)
+    (torrent.announcedNodeCount === 0 || torrent.subscriber.needsPeers
+      ? torrent.retryDelayMs
+      : ANNOUNCE_INTERVAL_MS)

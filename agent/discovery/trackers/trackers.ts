@@ -431,7 +431,10 @@ export class TorrentAnnouncer {
     const nextMs = Math.min(...this.ownAndExtraTiers.map((tiers) => tiers.nextWakeupAtMs(nowMs, stats)))
     // Align idle checks to whole seconds, so that 1,000 torrents wake the process at most once per second.
     const idleCheckMs = (stats.left > 0 ? MAX_TICK_INTERVAL_MS : MAX_SEED_TICK_INTERVAL_MS) - (nowMs % 1000)
-    this.tickTimer = setTimeout(this.tick.bind(this), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
+    const delayMs = Math.max(1, Math.min(idleCheckMs, nextMs - nowMs))
+    // Node keeps a list for each distinct delay, so long delays are rounded.
+    const stepMs = delayMs > MAX_TICK_INTERVAL_MS ? 1000 : 1
+    this.tickTimer = setTimeout(this.tick.bind(this), Math.ceil(delayMs / stepMs) * stepMs)
   }
 
   /** Resolves with true if the announce has succeeded. */

@@ -4,6 +4,7 @@
 import type { FilePriority, PeerPriority } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentRun } from '../../engine/torrent-loop.ts'
+import type { ContentsOutline } from '../../storage/guard/ledger.ts'
 import type { Candidate, PeerRank } from '../../torrent/state/events.ts'
 import { CommandError } from './command-error.ts'
 import type { TorrentRecord } from './state-store.ts'
@@ -99,7 +100,7 @@ export const nonPadFileIndexes = ({ files }: Contents): readonly number[] =>
   [...files.keys()].filter((file) => !files[file]!.padding)
 
 /** Returns the total size of the files that are not skipped, excluding pad files. */
-export const unskippedFilesBytes = ({ files }: Contents, overrides: TorrentRecord['files']): number =>
+export const unskippedFilesBytes = ({ files }: ContentsOutline, overrides: TorrentRecord['files']): number =>
   files.reduce(
     (sum, { lengthBytes, padding }, file) =>
       padding || overrides[file] === 'skip' ? sum : sum + lengthBytes,

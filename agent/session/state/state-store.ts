@@ -16,6 +16,7 @@ import {
   removeFile,
   writeFileAtomic,
 } from '../../storage/fs/state-files.ts'
+import type { ContentsOutline } from '../../storage/guard/ledger.ts'
 import type { Candidate } from '../../torrent/state/events.ts'
 import { CommandError } from './command-error.ts'
 import type { PeerSettings } from './priorities.ts'
@@ -211,15 +212,16 @@ export function mergeNewWebSeeds({ webSeeds }: TorrentRecord, urls: readonly str
   return all.length > webSeeds.length ? all : null
 }
 
-/** Each torrent's `addedAt`, `seedingSeconds` and `idleSeconds`, by info-hash. */
-type SeedingTimes = Readonly<Record<string, readonly [number, number, number]>>
+/** The metadata of a dormant torrent. `fingerprint` is a checksum of what `stat` says about its files. */
+export type DormantOutline = ContentsOutline & { readonly fingerprint: number }
 
-/** Returns the record with the given times, if they are newer and not those of a removed torrent. */
-export function withSeedingTimes(record: TorrentRecord, times: SeedingTimes): TorrentRecord {
-  const [addedAt, seedingSeconds = 0, idleSeconds = 0] = times[record.infoHash] ?? []
-  const isNewer = addedAt === record.addedAt && seedingSeconds > record.seedingSeconds
-  return isNewer ? { ...record, seedingSeconds, idleSeconds } : record
-}
+/** What is saved for all torrents in one file, by info-hash. `addedAt` reveals a torrent's removal. */
+type Summaries = Readonly<
+  Record<
+    string,
+    Pick<TorrentRecord, 'addedAt' | 'seedingSeconds' | 'idleSeconds'> & { outline?: DormantOutline }
+  >
+>
 
 /** How long the files of a removed, unfinished download are remembered: 90 days. */
 const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
@@ -251,7 +253,7 @@ export class TorrentRecordStore {
         const record = { ...RECORD_DEFAULTS, ...parseRecord(readFileSync(path, 'utf8')) }
         // Most lists are the same in many torrents, and one copy of each saves memory.
         for (const key in record)
-          if (record[key] instanceof Object)
+          if (record[key] instanceof Object || key === 'folder')
             record[key] = sharedValues.getOrInsert(JSON.stringify(record[key]), record[key])
         if (`${record.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
         found.push(record)
@@ -279,14 +281,14 @@ export class TorrentRecordStore {
     })
   }
 
-  /** Saves the times of all torrents in one file, so that idle torrents need not rewrite their records. */
-  saveSeedingTimes(times: SeedingTimes): Promise<void> {
-    return writeStateFile(join(this.folder, '../seeding-times.json'), JSON.stringify(times))
+  /** Idle torrents need not rewrite their records for this, and a restart reads less for dormant ones. */
+  saveSummaries(summaries: Summaries): Promise<void> {
+    return writeStateFile(join(this.folder, '../summaries.json'), JSON.stringify(summaries))
   }
 
-  /** Returns no times if the file is missing or damaged. */
-  loadSeedingTimes(): Promise<SeedingTimes> {
-    return readFileIfExists(join(this.folder, '../seeding-times.json'))
+  /** Returns no summaries if the file is missing or damaged. */
+  loadSummaries(): Promise<Summaries> {
+    return readFileIfExists(join(this.folder, '../summaries.json'))
       .then((bytes) => JSON.parse(String(bytes)) ?? {})
       .catch(() => ({}))
   }

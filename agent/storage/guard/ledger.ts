@@ -8,7 +8,7 @@
 import { appendFile, open, rm } from 'node:fs/promises'
 import { isAbsolute, join, sep } from 'node:path'
 import * as v from 'valibot'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
+import type { ContentFile, Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { replaceFileAtomically } from '../fs/atomic-write.ts'
 import type { FileStatSnapshot } from '../fs/file-state.ts'
 import { ignoreDiskFull } from '../fs/free-space.ts'
@@ -120,8 +120,17 @@ class WriteHistory {
   readonly ledgersSharingFiles = new Set<OwnershipLedger>()
 }
 
+/** The part of a torrent's metadata that is always in memory. */
+export type ContentsOutline = Pick<Contents, 'private' | 'lengthBytes'> & {
+  readonly files: readonly Pick<ContentFile, 'lengthBytes' | 'padding'>[]
+}
+
+/** Reading `contents` may load the .torrent file, so code that visits all torrents must use `outline`. */
+export type ContentsSource = { readonly outline: ContentsOutline; readonly contents: Contents }
+
+const NO_WRITE = Promise.resolve()
+
 export class OwnershipLedger {
-  readonly contents: Contents
   /** The torrent's download directory. During a move, some files still have another root. */
   root = ''
   /**
@@ -140,10 +149,10 @@ export class OwnershipLedger {
   isUncheckedSinceLoad = false
   /** True if the previous process ended while it was writing to the files, until a check has been tried. */
   wasInterrupted = false
-  /** Absolute paths of the directories that the agent created. */
-  readonly directories = new Set<string>()
   /** The verified pieces since the torrent was last opened, high bit first. Kept in memory only. */
   verifiedBitfield: Uint8Array | null = null
+  private readonly source: ContentsSource
+  private createdDirectories: Set<string> | undefined
   private writeHistory: WriteHistory | undefined
   private path: string | null
   private unwrittenChanges: object[] = []
@@ -153,13 +162,26 @@ export class OwnershipLedger {
    */
   private needsSnapshot = true
   private hasAppendedSinceSnapshot = false
-  private lastQueuedWrite: Promise<void> = Promise.resolve()
+  private lastQueuedWrite = NO_WRITE
   private syncTimer: NodeJS.Timeout | null = null
 
   /** With a null `path`, the ledger is kept in memory only. */
-  constructor(contents: Contents, path: string | null) {
-    this.contents = contents
+  constructor(source: Contents | ContentsSource, path: string | null) {
+    this.source = 'outline' in source ? source : { outline: source, contents: source }
     this.path = path
+  }
+
+  get contents(): Contents {
+    return this.source.contents
+  }
+
+  get outline(): ContentsOutline {
+    return this.source.outline
+  }
+
+  /** Absolute paths of the directories that the agent created. */
+  get directories(): Set<string> {
+    return (this.createdDirectories ??= new Set())
   }
 
   /** Created on first use, because its empty collections would be a tenth of a dormant torrent's memory. */
@@ -169,7 +191,7 @@ export class OwnershipLedger {
 
   /** Index of the parts file, which holds the bytes of skipped files that share a piece with wanted ones. */
   get partsFileIndex(): number {
-    return this.contents.files.length
+    return this.outline.files.length
   }
 
   pathOf(file: number): string {

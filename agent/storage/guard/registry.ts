@@ -4,7 +4,6 @@
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import {
   directoryIdOf,
   type FileState,
@@ -58,7 +57,7 @@ export class LedgerRegistry {
     const candidates: Omit<TorrentUsingFile, 'symlink'>[] = []
     for (const other of this.ledgers)
       if (other !== ledger && other.files.length > 0)
-        for (const [file, { lengthBytes, padding }] of other.contents.files.entries())
+        for (const [file, { lengthBytes, padding }] of other.outline.files.entries())
           if (
             !padding &&
             (keys.has(lengthBytes) || keys.has(other.files[file]!.id)) &&
@@ -92,10 +91,7 @@ export class LedgerRegistry {
     for (const other of [...this.ledgers]) {
       if (other === ledger) older = false
       if (other === ledger || other.files.length === 0 || !(older || other.hasFinalPaths)) continue
-      if (
-        caseFoldedFirstComponent(other.files[0]!) !== wanted ||
-        haveIdenticalContent(ledger.contents, other.contents)
-      )
+      if (caseFoldedFirstComponent(other.files[0]!) !== wanted || haveIdenticalContent(ledger, other))
         continue
       if (other.root === root || (await directoryIdOf(other.root)) === rootId) reservations.addFiles(other)
     }
@@ -115,7 +111,7 @@ export class LedgerRegistry {
           other.files[file]?.id === now.fileId &&
           isWritableRole(other.files[file].role) &&
           wasLastChangedByOwnWrite(other, file, now) &&
-          haveIdenticalContent(ledger.contents, other.contents),
+          haveIdenticalContent(ledger, other),
       )
     if (found !== undefined) ledger.writes.ledgersSharingFiles.add(found)
     found?.writes.ledgersSharingFiles.add(ledger)
@@ -151,9 +147,7 @@ export class LedgerRegistry {
   mayOthersCreateFilesOf(ledger: OwnershipLedger): boolean {
     return (
       this.moveTargetPathsByLedger.size > 0 ||
-      this.ledgers
-        .values()
-        .some((other) => other !== ledger && haveIdenticalContent(ledger.contents, other.contents))
+      this.ledgers.values().some((other) => other !== ledger && haveIdenticalContent(ledger, other))
     )
   }
 
@@ -173,8 +167,8 @@ export class ReservedPaths {
   private readonly files = new Set<string>()
   private readonly directories = new Set<string>()
 
-  addFiles({ contents, files }: OwnershipLedger): void {
-    for (const [file, { path }] of files.entries()) if (!contents.files[file]?.padding) this.add(path)
+  addFiles({ outline, files }: OwnershipLedger): void {
+    for (const [file, { path }] of files.entries()) if (!outline.files[file]?.padding) this.add(path)
   }
 
   add(path: string): void {
@@ -243,7 +237,9 @@ export async function isSameDirectoryEntry(a: string, b: string, ...states: File
 }
 
 /** True if two torrents have the same file lengths, piece length and piece hashes. */
-export function haveIdenticalContent(a: Contents, b: Contents): boolean {
+export function haveIdenticalContent(first: OwnershipLedger, second: OwnershipLedger): boolean {
+  if (first.outline.lengthBytes !== second.outline.lengthBytes) return false
+  const [a, b] = [first.contents, second.contents]
   const equal = (x: Uint8Array | null, y: Uint8Array | null): boolean =>
     x === null || y === null ? x === y : Buffer.compare(x, y) === 0
   // A hybrid torrent is verified by SHA-1 alone, so equal v2 roots do not prove equal data.

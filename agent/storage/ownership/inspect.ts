@@ -340,8 +340,7 @@ async function judgeFiles(
       evidence.hasVerifiedPiece &&
       others.every(
         (other) =>
-          other.ledger.files[other.file]!.role !== 'published' &&
-          haveIdenticalContent(layout.contents, other.ledger.contents),
+          other.ledger.files[other.file]!.role !== 'published' && haveIdenticalContent(ledger, other.ledger),
       )
     return decideFileOwnership({
       record,

@@ -13,6 +13,10 @@ export const clearBit = (bits: Uint8Array, at: number): void => {
   bits[at >> 3]! &= ~(128 >> (at & 7))
 }
 
+/** Returns a bitfield in which all `count` bits are set. */
+export const fullBitfield = (count: number): Uint8Array =>
+  new Uint8Array(bitfieldByteLength(count)).fill(0xff).fill(0xff00 >> (count & 7), count >> 3)
+
 /** True if the length is correct and the spare bits of the last byte are zero (BEP 3). */
 export const isValidBitfield = (bits: Uint8Array, count: number): boolean =>
   bits.length === bitfieldByteLength(count) &&
