@@ -31,10 +31,13 @@ import {
   colocatedTrackerApiUrls,
 } from '../startup/options.ts'
 import { PortInUseError } from '../startup/ports.ts'
+import { bindMallocTrim } from '../storage/fs/native.ts'
 import { agentInstanceOf } from './connection-options.ts'
 
 /** Shutdown timeout in milliseconds. Final announces and disk flushes normally take a few seconds at most. */
 const SHUTDOWN_TIMEOUT_MS = 12_000
+/** glibc keeps what V8's compiler and collector threads have freed: 15 MB after loading 10,000 torrents. */
+const TRIM_INTERVAL_MS = 20_000
 const HELP_COMMAND_COLUMN_WIDTH = 12
 
 export async function runAgent(args: string[]): Promise<number> {
@@ -75,6 +78,7 @@ export async function runAgent(args: string[]): Promise<number> {
     registerInstance(agentInstanceOf(config.dataDir, endpoints.control), log)
     log.info({ ...endpoints, pid: process.pid }, 'ready')
     collectGarbageAfterStartup()
+    setInterval(bindMallocTrim(), TRIM_INTERVAL_MS).unref()
     // Build the pairing instructions for the IPC message that tells `skep start` that the agent is ready.
     const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)
     const dataDirFlags = isDefaultDataDir ? [] : ['--data-dir', config.dataDir]

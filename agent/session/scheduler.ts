@@ -39,9 +39,9 @@ export class TorrentScheduler {
     const entries = this.withActiveTorrents(this.nextTurn())
     const roundMs = Math.floor((2 * torrents.size) / DORMANT_TORRENTS_PER_TICK) * 1000
     for (const entry of entries) {
-      const isDiscoverable = this.isDiscoverable(entry.toStatusRow(), dhtNodes)
+      const isDiscoverable = this.isDiscoverable(entry.peekStatusRow(), dhtNodes)
       entry.tick(nowMs, isDiscoverable, roundMs)
-      const row = entry.toStatusRow()
+      const row = entry.peekStatusRow()
       context.hooks.reportProblem(entry, row.problem, nowMs)
       if (entry.record.datasetRole === null) this.applySeedingRules(entry, row, isDiscoverable, nowMs)
     }
@@ -177,7 +177,7 @@ export class TorrentScheduler {
 }
 
 function queueEntryOf(entry: TorrentHandle, isDiskFull: boolean): QueueEntry {
-  const row = entry.toStatusRow()
+  const row = entry.peekStatusRow()
   const isSeed = hasAllWantedData(row)
   const { paused, forced, completedAt, datasetRole, published } = entry.record
   // A download runs until its final check has ended and it has left the incomplete directory.

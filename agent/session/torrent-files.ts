@@ -45,6 +45,7 @@ import { countSetBits } from '../torrent/state/bitfield.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import type { SessionContext } from './context.ts'
 import { readStoredMetadata } from './sources.ts'
+import { CommandError } from './state/command-error.ts'
 import type { DormantOutline, TorrentRecord } from './state/state-store.ts'
 
 /** Torrent metadata. A torrent from a magnet link initially has no piece layers. */
@@ -83,12 +84,24 @@ export class TorrentFiles {
   /** The metadata. Throws if it is not in memory and the .torrent file cannot be read. */
   get contents(): KnownMetadata {
     if ('infoBytes' in this.outline) return this.outline
-    const path = this.context.recordStore.pathOf(this.owner.record.infoHash, 'torrent')
-    const contents = this.cachedContents?.deref() ?? readStoredMetadata(readFileSync(path))
+    const contents = this.cachedContents?.deref() ?? this.readContents()
     // A program that lists the files of every torrent must not bring all piece hashes back into memory.
     if (this.owner.wasLastDormant) this.cachedContents = new WeakRef(contents)
     else this.outline = contents
     return contents
+  }
+
+  private readContents(): KnownMetadata {
+    const path = this.context.recordStore.pathOf(this.owner.record.infoHash, 'torrent')
+    try {
+      return readStoredMetadata(readFileSync(path))
+    } catch (error) {
+      const { message } = error as Error
+      throw new CommandError(
+        'impossible',
+        `cannot read ${path}: ${message}. Remove and add the torrent again`,
+      )
+    }
   }
 
   private get disk() {

@@ -1155,6 +1155,14 @@ export class TorrentHandle {
     )
   }
 
+  /** Like `toStatusRow`, but a dormant torrent does not keep a row that no client has asked for. */
+  peekStatusRow(): TorrentRow {
+    const isUnwanted = this.cachedStatusRow === null && this.isDormant
+    const row = this.toStatusRow()
+    if (isUnwanted) this.cachedStatusRow = null
+    return row
+  }
+
   /** Returns the torrent's status row. Returns the same object as long as nothing changes. */
   toStatusRow(): TorrentRow {
     const { runningTorrent, cachedStatusRow } = this

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { glob, mkdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -81,8 +81,8 @@ test('a download that ends between two ticks stays awake, so that its notificati
   t.mock.method(session.scheduler, 'tick', () => {})
   handle.connectToPeers([endpointOf(seed)])
   await untilDownloaded()
-  await until('the seeds disconnect', TIMEOUT_MS, () => handle.runningTorrent!.isIdleSeed)
   await until('the resume data is saved', TIMEOUT_MS, () => handle.fileManager!.checkCompleteAndUnchanged())
+  await until('the seeds disconnect', TIMEOUT_MS, () => handle.runningTorrent!.isIdleSeed)
   handle.tick(Date.now(), true)
   // This waits for the tasks that the tick has queued.
   await handle.startOrStopAsConfigured()
@@ -159,6 +159,30 @@ test('a stream wakes a dormant torrent', async (t) => {
 test('a torrent whose file is missing at a restart does not become dormant', async (t) => {
   const { handle } = await startDormantSeed(t, { beforeRestart: rm })
   assert.equal(handle.toStatusRow().state, 'failed')
+})
+
+test('a torrent whose file was cut before a restart does not become dormant', async (t) => {
+  const { handle } = await startDormantSeed(t, { beforeRestart: (path) => truncate(path, PIECE_BYTES) })
+  assert.notEqual(handle.toStatusRow().state, 'seeding')
+})
+
+test('a dormant torrent needs its .torrent file only to wake, and can be removed without it', async (t) => {
+  const beforeRestart = async (path: string) => {
+    for await (const file of glob(join(path, '../../**/*.torrent'))) await writeFile(file, 'damaged')
+  }
+  const { session, handle, data, path } = await startDormantSeed(t, { beforeRestart })
+  const { state, sizeBytes, progress, path: contentPath } = handle.toStatusRow()
+  assert.deepEqual([state, sizeBytes, progress, contentPath], ['seeding', data.length, 1, path])
+  assert.equal(await handle.wake(), null)
+  assert.match(handle.toStatusRow().problem!, /cannot read .*\.torrent/)
+  await session.pause([handle])
+  await session.remove([handle], false)
+  assert.deepEqual(await readFile(path), data)
+})
+
+test('a dormant torrent reports all of its pieces', async (t) => {
+  const { handle } = await startDormantSeed(t)
+  assert.equal(handle.details(['pieces']).pieces!.have, Uint8Array.of(0b1110_0000).toBase64())
 })
 
 test('a dormant torrent notices that its file is gone', async (t) => {

@@ -4,6 +4,7 @@
 // Tracker and peer addresses are subject to the SSRF policy in address-policy.ts.
 
 import type { Agent } from 'node:http'
+import { intern } from '@skep/runtime/intern.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
@@ -225,7 +226,7 @@ function announceUdp(
           seeders,
           leechers,
           returnedPeerCount,
-          trackerEndpoint: formatEndpoint({ host: outcome.from.address, port: outcome.from.port }),
+          trackerEndpoint: intern(formatEndpoint({ host: outcome.from.address, port: outcome.from.port })),
         })
       }
     },
@@ -289,7 +290,7 @@ async function announceHttp(
     headers: { 'user-agent': context.userAgent },
   })
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
-  const trackerEndpoint = formatEndpoint({ host: fetched.serverAddress, port: target.port })
+  const trackerEndpoint = intern(formatEndpoint({ host: fetched.serverAddress, port: target.port }))
   return interpretHttpResponse(fetched, {
     ...params,
     trackerEndpoint,

@@ -1,6 +1,7 @@
 // A torrent's in-memory event log, which helps users diagnose a stalled torrent. It keeps the newest entries,
 // at most one per tracker, and drops consecutive duplicates.
 
+import { intern } from '@skep/runtime/intern.ts'
 import type { LogRow } from '@skep/wire/agent/control.ts'
 import type { TrackerStatus } from '../../discovery/trackers/trackers.ts'
 
@@ -19,7 +20,9 @@ export class EventLog {
   add(kind: LogRow['kind'], detail = ''): void {
     const last = this.entries.at(-1)
     if (last?.kind === kind && last.detail === detail) return
-    this.entries = this.entries.slice(1 - MAX_ENTRIES).concat({ at: this.now(), kind, detail })
+    this.entries = this.entries
+      .slice(1 - MAX_ENTRIES)
+      .concat({ at: this.now(), kind, detail: intern(detail) })
   }
 
   /** Logs each tracker whose status or error has changed, and removes that tracker's previous entry. */

@@ -6,6 +6,7 @@ import { readFileSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
+import { intern } from '@skep/runtime/intern.ts'
 import type { ContentLayout, FilePriority } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
@@ -243,7 +244,6 @@ export class TorrentRecordStore {
   async loadAll(onError: (path: string, reason: string) => void): Promise<TorrentRecord[]> {
     await makePrivateFolder(this.folder)
     const found: TorrentRecord[] = []
-    const sharedValues = new Map<string, unknown>()
     for (const name of await readdir(this.folder)) {
       const path = join(this.folder, name)
       try {
@@ -251,10 +251,8 @@ export class TorrentRecordStore {
           await removeFile(path)
         if (!STATE_FILE_NAME_PATTERN.test(name)) continue
         const record = { ...RECORD_DEFAULTS, ...parseRecord(readFileSync(path, 'utf8')) }
-        // Most lists are the same in many torrents, and one copy of each saves memory.
         for (const key in record)
-          if (record[key] instanceof Object || key === 'folder')
-            record[key] = sharedValues.getOrInsert(JSON.stringify(record[key]), record[key])
+          if (record[key] instanceof Object || key === 'folder') record[key] = intern(record[key])
         if (`${record.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
         found.push(record)
       } catch (error) {

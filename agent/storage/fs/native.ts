@@ -31,3 +31,13 @@ export function loadFfiLibrary(): FfiLibrary | null {
     return null
   }
 }
+
+/** Returns a function that gives glibc's free memory back to the OS. With another libc, it does nothing. */
+export function bindMallocTrim(): () => void {
+  try {
+    const trim = loadFfiLibrary()?.bindCFunction('int malloc_trim(size_t)')
+    return () => trim?.(0)
+  } catch {
+    return () => {}
+  }
+}

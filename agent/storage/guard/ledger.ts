@@ -7,6 +7,7 @@
 
 import { appendFile, open, rm } from 'node:fs/promises'
 import { isAbsolute, join, sep } from 'node:path'
+import { intern } from '@skep/runtime/intern.ts'
 import * as v from 'valibot'
 import type { ContentFile, Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { replaceFileAtomically } from '../fs/atomic-write.ts'
@@ -207,12 +208,12 @@ export class OwnershipLedger {
     const [first = '', ...rest] = text.split('\n')
     const snapshot = parseJsonLine(LedgerSnapshot, first)
     if (snapshot?.files.length !== this.partsFileIndex + 1) return
-    this.root = snapshot.root
-    this.files = snapshot.files.map((record) => ({ ...record, root: record.root ?? snapshot.root }))
+    this.root = intern(snapshot.root)
+    this.files = snapshot.files.map((record) => ({ ...record, root: record.root ?? this.root }))
     for (const directory of snapshot.directories) this.directories.add(directory)
     for (const region of snapshot.regions) this.writes.writtenRegions.add(region)
     for (const line of rest) {
-      const change = parseJsonLine(LedgerChangeEntry, line)
+      const change = line === '' ? null : parseJsonLine(LedgerChangeEntry, line)
       if (change === null) break
       if ('directory' in change) this.directories.add(change.directory)
       else if ('region' in change) this.writes.writtenRegions.add(change.region)
