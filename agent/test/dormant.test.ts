@@ -81,7 +81,8 @@ test('a download that ends between two ticks stays awake, so that its notificati
   t.mock.method(session.scheduler, 'tick', () => {})
   handle.connectToPeers([endpointOf(seed)])
   await untilDownloaded()
-  await until('the resume data is saved', TIMEOUT_MS, () => handle.fileManager!.checkCompleteAndUnchanged())
+  const isSaved = async () => (await handle.fileManager!.checkCompleteAndUnchanged()) !== null
+  await until('the resume data is saved', TIMEOUT_MS, isSaved)
   await until('the seeds disconnect', TIMEOUT_MS, () => handle.runningTorrent!.isIdleSeed)
   handle.tick(Date.now(), true)
   // This waits for the tasks that the tick has queued.
