@@ -80,7 +80,7 @@ export class OriginClient {
     const { signal, onWaiting } = this.options
     const { host } = new URL(url)
     for (let failures = 0, failingSinceMs = 0; ; ) {
-      if (this.pausedUntilMs > Date.now()) await sleep(this.pausedUntilMs - Date.now(), null, { signal })
+      while (this.pausedUntilMs > Date.now()) await sleep(this.pausedUntilMs - Date.now(), null, { signal })
       const idle = new AbortController()
       const timer = setTimeout(() => idle.abort(), IDLE_TIMEOUT_MS)
       let response: IncomingMessage | undefined

@@ -51,20 +51,26 @@ export class Download {
   file: OriginFile
   /** Set once the file is complete and has the expected digests. */
   sha256: string | null = null
+  /** The file as the listing or the probe of this run describes it. */
+  private announced: OriginFile
   private readonly storedAt: string
+  /** The first open is exclusive, because two paths can name one file, such as `README` and `readme`. */
+  private openFlags = 'ax'
   private hashes: { readonly sha256: Hash; readonly gitSha1: Hash | null } | null = null
   private furthestBytes = 0
 
   constructor(file: OriginFile, storedAt: string) {
-    this.file = file
+    this.file = this.announced = file
     this.storedAt = storedAt
   }
 
-  /** Downloads the rest of the file from `url`. Rejects like `OriginClient.get`. */
-  async run(client: OriginClient, url: string, events: DownloadEvents): Promise<void> {
+  /** Downloads the rest of the file from its current URL. Rejects like `OriginClient.get`. */
+  async run(client: OriginClient, announced: OriginFile, events: DownloadEvents): Promise<void> {
+    const { url } = (this.announced = announced)
     this.file = { ...this.file, url }
     if (this.sha256 !== null) return
-    await using handle = await open(this.storedAt, 'a')
+    await using handle = await open(this.storedAt, this.openFlags)
+    this.openFlags = 'a'
     await client.get(url, {
       headers: () =>
         this.isResumable ? { range: `bytes=${this.writtenBytes}-`, 'if-range': this.file.etag! } : {},
@@ -100,16 +106,15 @@ export class Download {
   ): Promise<void> {
     const range = this.acceptResponse(response)
     if (range.start === 0) {
-      const { gitSha1, sizeBytes } = this.file
+      const { gitSha1, sizeBytes } = this.announced
       // Git hashes the length first. A wrong length from the listing therefore fails the check too.
       const git = gitSha1 === undefined ? null : createHash('sha1').update(`blob ${sizeBytes}\0`)
       this.hashes = { sha256: createHash('sha256'), gitSha1: git }
       this.writtenBytes = 0
-      const size = Number.isNaN(range.size) && git !== null ? sizeBytes : range.size
       this.file = {
         ...this.file,
         etag: strongEtagOf(response.headers.etag),
-        sizeBytes: Number.isNaN(size) ? undefined : size,
+        sizeBytes: Number.isNaN(range.size) ? undefined : range.size,
       }
     }
     // A failed write may have left a part of its bytes.
@@ -150,7 +155,7 @@ export class Download {
     assertBodyIsTheFile(headers, this.file)
     const range = rangeOf(statusCode, headers)
     if (range === null) throw this.startOver('the response has an invalid Content-Range')
-    if (!this.isResumable && range.start === 0) return range
+    if (!this.isResumable && range.start === 0) return this.withAnnouncedSize(range, headers)
     const { etag, sizeBytes = range.size } = this.file
     // SeaweedFS and rclone ignore `If-Range`, so the response itself must show that the file is the same.
     const isSameFile = this.isResumable && headers.etag === etag
@@ -160,6 +165,18 @@ export class Download {
     if (!('content-range' in headers) && !(isSameFile && range.size === this.file.sizeBytes))
       throw this.startOver('the response may be only a part of the file')
     return range
+  }
+
+  /**
+   * A proxy can end a chunked body early, or send a page of its own. So the announced size applies, unless
+   * another entity tag shows that the file was replaced.
+   */
+  private withAnnouncedSize(range: ByteRange, headers: IncomingHttpHeaders): ByteRange {
+    const { etag, sizeBytes: size, gitSha1 } = this.announced
+    const isSameFile = gitSha1 !== undefined || (etag !== undefined && (headers.etag ?? etag) === etag)
+    if (!isSameFile || size === undefined || size === range.size) return range
+    if (Number.isNaN(range.size)) return { start: 0, end: size, size }
+    throw new Error(`the response is for ${range.size} bytes, but the file has ${size}`)
   }
 
   /** Makes the next request ask for the whole file, and returns the error that ends this request. */
@@ -175,11 +192,11 @@ const onDisk = <T>(operation: Promise<T>): Promise<T> =>
     throw Object.assign(error, { isFromDisk: true })
   })
 
-/**
- * Returns the byte offsets of a response's body (`end` is exclusive) and the size of the whole file. Unknown
- * values are NaN. Returns null if the headers contradict each other.
- */
-function rangeOf(statusCode: number, headers: IncomingHttpHeaders) {
+/** The offsets of a response's body (`end` is exclusive) and the size of the whole file, or NaN if unknown. */
+type ByteRange = { readonly start: number; readonly end: number; readonly size: number }
+
+/** Returns null if the headers contradict each other. */
+function rangeOf(statusCode: number, headers: IncomingHttpHeaders): ByteRange | null {
   const length = Number(headers['content-length'])
   // The status does not identify a partial response: rclone sends ranges with status 200.
   const range = headers['content-range']

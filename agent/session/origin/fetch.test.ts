@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { hash, randomBytes } from 'node:crypto'
-import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -53,6 +53,10 @@ test('a URL with credentials is no web seed, and a failed download leaves no fil
   )
   await assert.rejects(client.request({ command: 'publish', path: `${url}-missing` }), /HTTP status 404/)
   await assert.rejects(client.request({ command: 'publish', path: url, name: '../x' }), /not a file name/)
+  await assert.rejects(
+    client.request({ command: 'publish', path: url, exclude: ['a'] }),
+    /only to a repository/,
+  )
   assert.deepEqual(await readdir(downloadDir), [])
   const commands = [
     { path: `${url}?signature=secret` },
@@ -134,6 +138,45 @@ for (const [
     await fetch.run(sourceOf([url]), { onBytes: () => cut!() })
     assert.ok(served.equals((await fetch.files()).file!))
   })
+
+// A proxy can turn a broken connection into a regular end, or send a page of its own.
+const PART = BYTES.subarray(0, 1000)
+for (const [behavior, headers, body] of [
+  ['ends a chunked body early', { etag: entityTagOf(BYTES) }, PART],
+  ['continues a chunked body past the end', { etag: entityTagOf(BYTES) }, Buffer.concat([BYTES, PART])],
+  ['has the entity tag but another length', { etag: entityTagOf(BYTES), 'content-length': 1000 }, PART],
+  ['has no entity tag and another length', { 'content-length': 1000 }, PART],
+] as const)
+  test(`a first response that ${behavior} is not taken for the file`, async (t) => {
+    const origin = await startOrigin(t)
+    const url = origin.serve('/file', BYTES)
+    origin.intercept = (request, response) => {
+      if (isProbe(request)) return false
+      origin.intercept = () => false
+      return Boolean(response.writeHead(200, headers).end(body))
+    }
+    const fetch = await newFetch(t, url)
+    await fetch.run(sourceOf([url]))
+    assert.ok(BYTES.equals((await fetch.files()).file!))
+  })
+
+test('progress stays 0 if a size is unknown', async (t) => {
+  const origin = await startOrigin(t)
+  const urls = [origin.serve('/a', PART), origin.serve('/chunked', BYTES)]
+  origin.intercept = ({ url }, response) => url === '/chunked' && !!response.writeHead(200).end(BYTES)
+  const [fetch, fractions] = [await newFetch(t, ...urls), new Set()]
+  await fetch.run(sourceOf(urls), { onBytes: (_, fraction) => fractions.add(fraction) })
+  assert.deepEqual([await fetch.files(), fractions], [{ a: PART, chunked: BYTES }, new Set([0])])
+})
+
+test('a download does not write to the file of another path, as README and readme can be', async (t) => {
+  const url = (await startOrigin(t)).serve('/readme', BYTES)
+  const fetch = await newFetch(t, url)
+  await mkdir(fetch.directory)
+  await writeFile(join(fetch.directory, 'readme'), PART)
+  await assert.rejects(fetch.run(sourceOf([url])), { code: 'EEXIST' })
+  assert.deepEqual(await fetch.files(), { readme: PART })
+})
 
 test('a response that is encoded or has no length needs a digest', async (t) => {
   const origin = await startOrigin(t)

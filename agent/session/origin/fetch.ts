@@ -117,6 +117,7 @@ export class OriginFetch {
 
     await this.discardOutdated(files)
     const totalBytes = files.reduce((sum, file) => sum + (findKnown(file) ? 0 : (file.sizeBytes ?? 0)), 0)
+    const hasAllSizes = files.every(({ sizeBytes }) => sizeBytes !== undefined)
     let doneBytes = this.downloads.values().reduce((sum, { writtenBytes }) => sum + writtenBytes, 0)
     await makeFolder(this.directory)
     await requireFreeSpace(this.directory, totalBytes - doneBytes)
@@ -136,8 +137,9 @@ export class OriginFetch {
         return
       }
       const download = this.downloads.getOrInsertComputed(file.path, () => new Download(file, storedAt))
-      await download.run(client, file.url, {
-        onReceived: (count) => onBytes(count, Math.min(1, (doneBytes += count) / totalBytes) || 0),
+      await download.run(client, file, {
+        onReceived: (count) =>
+          onBytes(count, hasAllSizes ? Math.min(1, (doneBytes += count) / totalBytes) : 0),
         onWritten: (offset, bytes) => streamedHashes.add(index, offset, bytes),
       })
       const facts = [download.file, { ...download.file, sha256: file.sha256 ? undefined : download.sha256! }]

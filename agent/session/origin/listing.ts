@@ -56,12 +56,14 @@ export async function listRepository(client: OriginClient, repository: string, o
   if (files.size === 0)
     throw invalid(
       listedCount === 0
-        ? 'it has no files'
+        ? `it has no files${commit ? '' : '; the prefix must be a folder, in which a pattern can select a file'}`
         : `the patterns select none of its ${formatNumber(listedCount)} files`,
     )
   for (const path of files.keys()) {
-    const isBelowFile = [...path.matchAll(/\//g)].some(({ index }) => files.has(path.slice(0, index)))
-    if (isBelowFile || !isValidDatasetPath(path))
+    const folders = [...path.matchAll(/\//g)].map(({ index }) => path.slice(0, index))
+    // Some tools mark a folder with an empty object of its name.
+    for (const folder of folders) if (files.get(folder)?.sizeBytes === 0) files.delete(folder)
+    if (folders.some((folder) => files.has(folder)) || !isValidDatasetPath(path))
       throw invalid(`${JSON.stringify(path.slice(0, 200))} cannot be the path of a file; exclude it`)
   }
   return { commit, files: [...files.values()] }

@@ -21,6 +21,8 @@ function sourceOf(command: PublishCommand): { source: HttpSource; name: string; 
   const { path, sha256, endpoint = PUBLIC_HUB } = command
   const url = URL.parse(path)
   if (url !== null && /^https?:$/.test(url.protocol)) {
+    if (command.include ?? command.exclude)
+      throw new CommandError('malformed', 'cannot publish the URL: patterns apply only to a repository')
     url.hash = ''
     const name = command.name ?? fileNameOfUrl(url)
     return {

@@ -81,7 +81,8 @@ test("a small or a large file that does not have the Hub's digest is rejected", 
     message: /^config.json: .*Git object ID/,
   })
   storage.serve(`/${hash('sha256', FILES['model.bin'])}`, randomBytes(100_000))
-  await assert.rejects(fetch.run({ ...source, exclude: ['*.json'] }), { message: /^model.bin: .*SHA-256/ })
+  const other = await newFetch(t, source.endpoint, `http://${storage.hostPort}`)
+  await assert.rejects(other.run({ ...source, exclude: ['*.json'] }), { message: /^model.bin: .*SHA-256/ })
 })
 
 test('a listing with a path that leaves the folder, or that is no listing, is an invalid source', async (t) => {
@@ -90,6 +91,32 @@ test('a listing with a path that leaves the folder, or that is no listing, is an
   for (const listing of [[entry('../x')], [entry('a'), entry('a/b')], [{ type: 'file', path: 'a' }], 7, []]) {
     hub.intercept = ({ url }, response) => url!.includes('/tree/') && !!response.end(JSON.stringify(listing))
     await assert.rejects(fetch.run(source), { reason: 'InvalidSource' })
+  }
+})
+
+test('an empty S3 object above others marks a folder, and a prefix that names an object gets a hint', async (t) => {
+  const origin = await startOrigin(t)
+  const objects = { 'set/a': '', 'set/a/b': 'data', 'set/empty': '' }
+  const entries = Object.entries(objects).map(([key, text]) => {
+    origin.serve(`/bucket/${key}`, Buffer.from(text))
+    return `<Contents><Key>${key}</Key><Size>${text.length}</Size></Contents>`
+  })
+  const listing = Buffer.from(`<ListBucketResult>${entries.join('')}</ListBucketResult>`)
+  const endpoint = new URL(origin.serve('/bucket/', listing)).origin
+  const fetch = await newFetch(t, endpoint)
+  const run = (repository: string) => fetch.run({ kind: 'repository', repository, endpoint })
+  await assert.rejects(run('s3://bucket/set/a/b'), /no files; .* must be a folder/)
+  await run('s3://bucket/set')
+  assert.deepEqual(await fetch.files(), { 'a/b': Buffer.from('data'), empty: Buffer.alloc(0) })
+})
+
+test('an HTTPS_PROXY that cannot be used is not bypassed, and its password is not shown', async (t) => {
+  const before = process.env
+  t.after(() => (process.env = before))
+  for (const HTTPS_PROXY of ['http://user:secret@proxy:port', 'socks5://user:secret@127.0.0.1:1']) {
+    process.env = { HTTPS_PROXY }
+    const url = 'https://localhost:1/file'
+    await assert.rejects((await newFetch(t, url)).run(sourceOf([url])), /^(?!.*secret).*HTTPS_PROXY/)
   }
 })
 

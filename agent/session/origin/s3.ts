@@ -54,7 +54,7 @@ export function listBucket(
           yield {
             url: `${base}/${encodePath(key)}`,
             path: key.slice(prefix!.length),
-            sizeBytes: Number(textOf(object, 'Size')),
+            sizeBytes: Number(textOf(object, 'Size') || Number.NaN),
             etag: strongEtagOf(textOf(object, 'ETag')),
           }
       }
