@@ -19,7 +19,7 @@ import { reconcileBackup } from './controller/backup.ts'
 import { clusterKey, type ReconcileContext } from './controller/context.ts'
 import { issueCertificate } from './controller/issuer.ts'
 import { createControlClientFactory, createReplicaControlApi } from './controller/members.ts'
-import { reconcilePolicy } from './controller/policy.ts'
+import { disableOrphanedLists, reconcilePolicy } from './controller/policy.ts'
 import { errorMessageOf, reconcileCluster } from './controller/reconcile.ts'
 import { syncSettings } from './controller/settings.ts'
 import { keysToReconcile, parseQueueKey, queueKeyOf, runReconcileWorkers } from './controller/workers.ts'
@@ -273,6 +273,7 @@ async function reconcile({ context, lists, metrics, log }: Operator, key: string
   if (wroteStatus) metrics.statusWrites.inc({ cluster })
   if (plan.step.kind === 'none') await syncSettings(context, lists, namespace, name)
   else log.info({ cluster, step: plan.step.kind, reason: plan.reason }, plan.message)
+  await disableOrphanedLists(context, lists, namespace, name)
   return plan.requeueAfterMs
 }
 

@@ -13,7 +13,7 @@ import {
   createTestContext,
   type TestContext,
 } from './context.case.ts'
-import { reconcilePolicy } from './policy.ts'
+import { disableOrphanedLists, reconcilePolicy } from './policy.ts'
 import { buildDesiredAccessList } from './policy-list.ts'
 
 const INFO_HASH_A = 'a'.repeat(40)
@@ -100,9 +100,40 @@ test('a TorrentPolicy writes its list to the leader, counts replicas that have i
   assert.deepEqual(requests, [], 'a reconcile of an unchanged TorrentPolicy writes nothing')
   assert.equal(w.apiServer.get('TorrentPolicy', 'ns', 'p')!.metadata.resourceVersion, version)
   w.apiServer.delete('TorrentPolicy', 'ns', 'p', {})
-  await reconcilePolicy(w, lists, 'ns', 'p')
+  assert.equal(w.apiServer.get('TorrentPolicy', 'ns', 'p'), null, 'the deletion needs no operator')
+  for (let i = 0; i < 2; i++) await disableOrphanedLists(w, lists, 'ns', 'demo')
   assert.deepEqual(requests, ['demo-1 off'])
-  assert.equal(w.apiServer.get('TorrentPolicy', 'ns', 'p'), null)
+})
+
+test('a list is disabled only if a policy has written it and no longer names it', async () => {
+  const w = createTestContext()
+  const { lists, requests } = fakeReplicatedAccessLists(() => [])
+  createDemoCluster(w, {}, { leader: 'demo-0' })
+  createRunningDemoPods(w, 1)
+  await disableOrphanedLists(w, lists, 'ns', 'demo')
+  createTorrentPolicy(w, 'p', { infoHashes: [INFO_HASH_A] })
+  await reconcilePolicy(w, lists, 'ns', 'p')
+  const listCached: typeof w.api.listCached = (kind, ...rest) =>
+    kind === 'TorrentPolicy' ? [] : w.api.listCached(kind, ...rest)
+  await disableOrphanedLists({ ...w, api: { ...w.api, listCached } }, lists, 'ns', 'demo')
+  assert.deepEqual(requests.splice(0), ['demo-0 replace 1'], 'an outdated cache disables nothing')
+  w.apiServer.delete('TorrentPolicy', 'ns', 'p', {})
+  createTorrentPolicy(w, 'p', { list: 'Allow', infoHashes: [INFO_HASH_A] })
+  await disableOrphanedLists(w, lists, 'ns', 'demo')
+  assert.deepEqual(requests, ['demo-0 off'])
+})
+
+test('a deleted policy with the finalizer of release 0.5.0 goes, and its list is disabled', async () => {
+  const w = createTestContext()
+  const { lists, requests } = fakeReplicatedAccessLists(() => [])
+  createDemoCluster(w, {}, { leader: 'demo-0' })
+  createRunningDemoPods(w, 1)
+  createTorrentPolicy(w, 'p', { infoHashes: [INFO_HASH_A] })
+  w.apiServer.patchMetadata('TorrentPolicy', 'ns', 'p', { finalizers: ['skep.dev/policy'] })
+  w.apiServer.delete('TorrentPolicy', 'ns', 'p', {})
+  await reconcilePolicy(w, lists, 'ns', 'p')
+  await disableOrphanedLists(w, lists, 'ns', 'demo')
+  assert.deepEqual([w.apiServer.get('TorrentPolicy', 'ns', 'p'), requests], [null, ['demo-0 off']])
 })
 
 test("an Allow list also has the swarms of its cluster's datasets", async () => {
@@ -144,6 +175,7 @@ test('the older of two TorrentPolicies for one list is applied, and the newer ta
     'False Conflict: the older TorrentPolicy old already manages this list',
   )
   w.apiServer.delete('TorrentPolicy', 'ns', 'old', {})
+  await disableOrphanedLists(w, lists, 'ns', 'demo')
   for (const name of ['old', 'young']) await reconcilePolicy(w, lists, 'ns', name)
   assert.deepEqual(
     requests,

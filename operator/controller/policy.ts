@@ -1,19 +1,22 @@
 // Reconciles a TorrentPolicy: writes its list to the cluster's leader and reports in the status how many
-// replicas have applied it. Deleting the policy disables the list. Policies for the same list are not merged;
-// the oldest wins.
+// replicas have applied it. Policies for the same list are not merged; the oldest wins. A finalizer would
+// block the deletion of the operator's namespace. Instead, an annotation of the cluster records that a policy
+// has written a list, and the list is disabled once no policy names it.
 
 import { createHmac } from 'node:crypto'
 import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
+import { policyAnnotationOf } from '../api/labels.ts'
 import { nextCondition, type Torrent, type TorrentPolicy, type TrackerCluster } from '../api/types.ts'
 import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
 import { type ReconcileContext, readAgentsToken, replicaPodsOf } from './context.ts'
 import { controlApiAddressOf } from './observe.ts'
 import { buildDesiredAccessList, olderConflictingPolicy } from './policy-list.ts'
-import { recordChangeOfReason, writeStatusIfChanged } from './status.ts'
+import { recordChangeOfReason, removeFinalizer, writeStatusIfChanged } from './status.ts'
 
-const POLICY_FINALIZER = 'skep.dev/policy'
+/** Release 0.5.0 added this finalizer before it wrote a list. */
+const OLD_FINALIZER = 'skep.dev/policy'
 const REQUEUE_WHEN_NOT_READY_MS = 5000
 /** How often a policy's list is reapplied, which reverts manual changes made with `skep ctl access`. */
 const POLICY_RESYNC_INTERVAL_MS = 60_000
@@ -23,11 +26,9 @@ type PolicyOutcome = {
   readonly readyCondition: ReadyConditionState
   readonly statusFields: Partial<NonNullable<TorrentPolicy['status']>>
   readonly requeueAfterMs: number
-  /** The updated policy if this reconcile patched it, or null. */
-  readonly patchedPolicy: KubeObject | null
 }
 
-/** Reconciles one TorrentPolicy. Returns the requeue delay in milliseconds, or null if it was deleted. */
+/** Reconciles one TorrentPolicy. Returns the requeue delay in milliseconds, or null to wait for a change. */
 export const reconcilePolicy = async (
   context: ReconcileContext,
   lists: AccessListClient,
@@ -39,9 +40,13 @@ export const reconcilePolicy = async (
   const policy = found as unknown as TorrentPolicy
   const cluster = context.api.getCached('TrackerCluster', namespace, policy.spec.clusterName)
   const resource = cluster === null ? null : (cluster as unknown as TrackerCluster)
-  if (policy.metadata.deletionTimestamp !== undefined)
-    return await finalizeDeletedPolicy(context, lists, policy, resource)
-  const { readyCondition, statusFields, requeueAfterMs, patchedPolicy } = await applyPolicyToCluster(
+  if (policy.metadata.finalizers?.includes(OLD_FINALIZER)) {
+    if (resource !== null) await recordPolicyOfList(context, resource, policy.spec.list, name)
+    await removeFinalizer(context, 'TorrentPolicy', policy, OLD_FINALIZER)
+    return null
+  }
+  if (policy.metadata.deletionTimestamp !== undefined) return null
+  const { readyCondition, statusFields, requeueAfterMs } = await applyPolicyToCluster(
     context,
     lists,
     policy,
@@ -56,7 +61,7 @@ export const reconcilePolicy = async (
   )
   const status = { ...statusFields, observedGeneration: policy.metadata.generation, conditions: [condition] }
   await recordChangeOfReason(context, found, condition)
-  await writeStatusIfChanged(context, patchedPolicy ?? found, status)
+  await writeStatusIfChanged(context, found, status)
   return requeueAfterMs
 }
 
@@ -66,7 +71,7 @@ const applyPolicyToCluster = async (
   policy: TorrentPolicy,
   cluster: TrackerCluster | null,
 ): Promise<PolicyOutcome> => {
-  const { namespace, finalizers = [] } = policy.metadata
+  const { namespace, name } = policy.metadata
   const notReady = (
     reason: string,
     message: string,
@@ -75,7 +80,6 @@ const applyPolicyToCluster = async (
     readyCondition: { isReady: false, reason, message },
     statusFields: {},
     requeueAfterMs,
-    patchedPolicy: null,
   })
   if (cluster === null) return notReady('NoCluster', `TrackerCluster ${policy.spec.clusterName} not found`)
   const all = context.api.listCached('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
@@ -95,14 +99,12 @@ const applyPolicyToCluster = async (
   const desired = buildDesiredAccessList(policy.spec, texts)
   if (desired.kind === 'error') return notReady('InvalidSpec', desired.message)
   const replicas = controlApiAddressesOf(context, cluster)
-  const leader = replicas.find((at) => at.podName === cluster.status?.leader)
+  const leader = leaderOf(context, cluster)
   if (leader === undefined) return notReady('NoLeader', 'cannot update the list: the cluster has no leader')
   if (cluster.spec.paused === true) return notReady('Paused', 'the cluster is paused')
-  // Add the finalizer before writing the access list, so that deleting the policy always disables the list.
-  const patchedPolicy = finalizers.includes(POLICY_FINALIZER)
-    ? null
-    : await setFinalizers(context, policy, [...finalizers, POLICY_FINALIZER])
   const { list } = policy.spec
+  // Record the policy before writing the access list, so that deleting the policy always disables the list.
+  await recordPolicyOfList(context, cluster, list, name)
   const datasets = list === 'Allow' ? await datasetSwarmIdsOf(context, cluster) : []
   const entries = [...new Set([...desired.infoHashes, ...datasets])].sort()
   const current = await lists.readList(leader, list)
@@ -125,7 +127,6 @@ const applyPolicyToCluster = async (
       appliedReplicas: appliedText,
     },
     requeueAfterMs: complete ? POLICY_RESYNC_INTERVAL_MS : REQUEUE_WHEN_NOT_READY_MS,
-    patchedPolicy,
   }
 }
 
@@ -168,46 +169,43 @@ const readInfoHashConfigMap = async (
 const controlApiAddressesOf = ({ api }: ReconcileContext, cluster: TrackerCluster): ControlApiAddress[] =>
   replicaPodsOf(api, cluster).flatMap((pod) => controlApiAddressOf(cluster, pod) ?? [])
 
-const setFinalizers = (
-  context: ReconcileContext,
-  policy: TorrentPolicy,
-  finalizers: readonly string[],
-): Promise<KubeObject> => {
-  const { name, namespace, resourceVersion } = policy.metadata
-  return context.api.patchMetadata('TorrentPolicy', namespace, name, { finalizers, resourceVersion })
+const leaderOf = (context: ReconcileContext, cluster: TrackerCluster): ControlApiAddress | undefined =>
+  controlApiAddressesOf(context, cluster).find((at) => at.podName === cluster.status?.leader)
+
+/** Sets the cluster's annotation for a list, or removes it if `policyName` is null. */
+async function recordPolicyOfList(
+  { api }: ReconcileContext,
+  { metadata }: TrackerCluster,
+  list: string,
+  policyName: string | null,
+): Promise<void> {
+  const { namespace, name, annotations } = metadata
+  const key = policyAnnotationOf(list)
+  if (annotations?.[key] !== policyName)
+    await api.patchMetadata('TrackerCluster', namespace, name, { annotations: { [key]: policyName } })
 }
 
-/**
- * Finalizes a deleted policy by disabling its list. This is skipped if the cluster is gone or the policy was
- * never applied.
- */
-const finalizeDeletedPolicy = async (
+/** Disables each list of a cluster whose policy was deleted, or now names another list or cluster. */
+export async function disableOrphanedLists(
   context: ReconcileContext,
   lists: AccessListClient,
-  policy: TorrentPolicy,
-  cluster: TrackerCluster | null,
-): Promise<number | null> => {
-  const { finalizers = [], namespace } = policy.metadata
-  if (!finalizers.includes(POLICY_FINALIZER)) return null
-  if (cluster !== null && cluster.metadata.deletionTimestamp === undefined) {
-    const others = (
-      context.api.listCached('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
-    ).filter(
-      (p) =>
-        p.metadata.uid !== policy.metadata.uid &&
-        p.metadata.deletionTimestamp === undefined &&
-        p.spec.clusterName === policy.spec.clusterName &&
-        p.spec.list === policy.spec.list,
-    )
-    const leader = controlApiAddressesOf(context, cluster).find((at) => at.podName === cluster.status?.leader)
-    if (leader === undefined) return REQUEUE_WHEN_NOT_READY_MS
-    // Disable the access list only if no other TorrentPolicy exists that will take it over.
-    if (others.length === 0) await lists.disableList(leader, policy.spec.list)
+  namespace: string,
+  name: string,
+): Promise<void> {
+  const { api } = context
+  const cluster = api.getCached('TrackerCluster', namespace, name) as unknown as TrackerCluster | null
+  if (cluster === null || cluster.metadata.deletionTimestamp !== undefined || cluster.spec.paused) return
+  for (const list of ['Allow', 'Deny'] as const) {
+    const policyName = cluster.metadata.annotations?.[policyAnnotationOf(list)]
+    const managesList = (found: KubeObject | null): boolean => {
+      const { spec, metadata } = (found ?? {}) as Partial<TorrentPolicy>
+      return spec?.clusterName === name && spec.list === list && metadata!.deletionTimestamp === undefined
+    }
+    if (policyName === undefined || api.listCached('TorrentPolicy', namespace).some(managesList)) continue
+    const leader = leaderOf(context, cluster)
+    // The cache could be outdated, so only the API server's word counts.
+    if (!leader || managesList(await api.getFromServer('TorrentPolicy', namespace, policyName))) continue
+    await lists.disableList(leader, list)
+    await recordPolicyOfList(context, cluster, list, null)
   }
-  await setFinalizers(
-    context,
-    policy,
-    finalizers.filter((f) => f !== POLICY_FINALIZER),
-  )
-  return null
 }

@@ -51,6 +51,14 @@ test('a new version of a Torrent triggers a reconcile of the policies next to it
   assert.deepEqual(woken({ infoHash: 'a', progress: '50%' }), [])
 })
 
+test('a deleted policy triggers a reconcile of its cluster, and a cluster triggers those of its policies', () => {
+  const object = { ...fakeTrackerCluster({ name: 'p' }), spec: { clusterName: 'demo' } }
+  const keys = ['TorrentPolicy/ns/p', 'TrackerCluster/ns/demo']
+  assert.deepEqual(keysToReconcile('TorrentPolicy', { type: 'gone', object }, new Map()), keys)
+  const change = { type: 'put', object: fakeTrackerCluster() } as const
+  assert.deepEqual(keysToReconcile('TrackerCluster', change, new Map(), () => ['p']).sort(), keys)
+})
+
 test('a change to an owned object triggers a reconcile of its owner', () => {
   const woken = (labels: Record<string, string>): string[] =>
     keysToReconcile('Pod', { type: 'put', object: fakePodWithLabels(labels) }, new Map())

@@ -3,6 +3,7 @@
 
 import type { KubeObject, WatchedKind } from '../api/clients.ts'
 import { BACKUP_NAME_LABEL, CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
+import type { TorrentPolicy } from '../api/types.ts'
 import { CUSTOM_RESOURCE_KINDS } from '../kube/api.ts'
 import type { Clock } from '../kube/clock.ts'
 import type { WorkQueue } from '../kube/queue.ts'
@@ -42,10 +43,18 @@ export const keysToReconcile = (
     if (fingerprints.get(key) === fingerprint) return []
     if (fingerprint === '') fingerprints.delete(key)
     else fingerprints.set(key, fingerprint)
-    if (kind !== 'Torrent') return [key]
-    const agentsNamespace = String(object.status?.agentsNamespace ?? namespace)
-    const policies = policyNamesIn(agentsNamespace)
-    return [TORRENTS_QUEUE_KEY, ...policies.map((one) => queueKeyOf('TorrentPolicy', agentsNamespace, one))]
+    if (kind === 'TrackerBackup') return [key]
+    // The cluster's reconcile disables the list of a deleted policy.
+    if (kind === 'TorrentPolicy')
+      return [
+        key,
+        queueKeyOf('TrackerCluster', namespace, (object as unknown as TorrentPolicy).spec.clusterName),
+      ]
+    const clusterNamespace = String(object.status?.agentsNamespace ?? namespace)
+    return [
+      kind === 'Torrent' ? TORRENTS_QUEUE_KEY : key,
+      ...policyNamesIn(clusterNamespace).map((one) => queueKeyOf('TorrentPolicy', clusterNamespace, one)),
+    ]
   }
   if (kind === 'Pod' && labels[COMPONENT_LABEL] === 'agent') return [TORRENTS_QUEUE_KEY]
   const keys: QueueKey[] = []

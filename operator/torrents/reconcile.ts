@@ -7,7 +7,7 @@ import type { KubeObject } from '../api/clients.ts'
 import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
 import type { Torrent } from '../api/types.ts'
-import { writeStatusIfChanged } from '../controller/status.ts'
+import { removeFinalizer, writeStatusIfChanged } from '../controller/status.ts'
 import { type AgentCommand, datasetNameOf, type Problem, planTorrent } from '../plan/torrents/plan.ts'
 import type { AgentView } from '../plan/torrents/publisher.ts'
 import { httpSourceOf } from '../plan/torrents/source.ts'
@@ -99,10 +99,8 @@ async function reconcileTorrent(
   groups: readonly AgentGroup[],
 ): Promise<boolean> {
   const { api } = context
-  const { namespace, name, resourceVersion, finalizers = [] } = torrent.metadata
-  if (finalizers.includes(OLD_FINALIZER)) {
-    const others = finalizers.filter((other) => other !== OLD_FINALIZER)
-    await api.patchMetadata('Torrent', namespace, name, { finalizers: others, resourceVersion })
+  if (torrent.metadata.finalizers?.includes(OLD_FINALIZER)) {
+    await removeFinalizer(context, 'Torrent', torrent, OLD_FINALIZER)
     return true
   }
   const group = findAgentGroup(context, torrent, groups)

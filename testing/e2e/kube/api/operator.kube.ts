@@ -8,10 +8,13 @@ import { resolve } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import type { KubeObject } from '@skep/operator/api/clients.ts'
 import { withSpecDefaults } from '@skep/operator/api/defaults.ts'
+import { selectorLabels } from '@skep/operator/api/labels.ts'
 import type { TrackerBackup, TrackerCluster } from '@skep/operator/api/types.ts'
+import type { AccessListClient } from '@skep/operator/controller/access-lists.ts'
 import type { ReconcileContext } from '@skep/operator/controller/context.ts'
 import { issueCertificate } from '@skep/operator/controller/issuer.ts'
 import { observeCluster } from '@skep/operator/controller/observe.ts'
+import { reconcilePolicy } from '@skep/operator/controller/policy.ts'
 import { reconcileCluster } from '@skep/operator/controller/reconcile.ts'
 import { keysToReconcile } from '@skep/operator/controller/workers.ts'
 import { RECHECK_INTERVAL_MS, ReconcileGuard } from '@skep/operator/guard/guard.ts'
@@ -269,6 +272,29 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     assert.equal(done.code, 0, done.err)
     return done.out
   }
+
+  test('an applied TorrentPolicy can be deleted without an operator, as with its namespace', async () => {
+    await api.putStatus((await create('listed', {})) as unknown as KubeObject, { leader: 'listed-0' })
+    const labels = Object.entries(selectorLabels('listed', 'replica')).map((label) => label.join('='))
+    const overrides = '--overrides={"spec":{"serviceAccountName":"a"}}'
+    await kubectl('run', 'listed-0', '--image=x', `--labels=${labels}`, overrides)
+    const running = '{"status":{"phase":"Running","podIP":"10.0.0.1"}}'
+    await kubectl('patch', 'pod/listed-0', '--subresource=status', '-p', running)
+    const spec = { clusterName: 'listed', list: 'Deny', infoHashes: [] }
+    const policy = { apiVersion: 'skep.dev/v1alpha1', kind: 'TorrentPolicy', metadata: { name: 'p' }, spec }
+    await server.kubectl(['create', '-f', '-'], JSON.stringify(policy))
+    const readList = async () => ({ isEnabled: true, revision: 1, hexEntries: [] })
+    await waitUntil(async () => {
+      await reconcilePolicy(context, { readList } as unknown as AccessListClient, 'default', 'p').catch(
+        String,
+      )
+      return api.getCached('TorrentPolicy', 'default', 'p')?.status?.revision === 1
+    })
+    await kubectl('delete', 'torrentpolicy/p', '--wait=false')
+    assert.equal(await kubectl('get', 'torrentpolicies', '-o', 'name'), '')
+    assert.match(await kubectl('get', 'tc/listed', '-o', 'yaml'), /skep.dev\/deny-policy: p/)
+  })
+
   const guardOf = (identity: string): ReconcileGuard =>
     new ReconcileGuard({
       kube: createKubeClient(),

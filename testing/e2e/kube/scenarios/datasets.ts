@@ -171,9 +171,8 @@ const waitForNames = (context: ScenarioContext, pattern: string, names: readonly
 const printTorrents = async (context: ScenarioContext): Promise<void> =>
   context.print((await kubectl(context, 'get torrents -A')).replaceAll(/^/gm, '  '))
 
-/** Deletes both namespaces with all that they hold. No operator is needed for the Torrents. */
+/** Deletes both namespaces with all that they hold. No operator is needed for Torrents and policies. */
 async function cleanUp(context: ScenarioContext): Promise<void> {
-  await kubectl(context, 'delete torrentpolicies --all')
   await deleteNamespaces(context, [NAMESPACE, TEAM_NAMESPACE])
   for (const namespace of [NAMESPACE, TEAM_NAMESPACE])
     await kubectl(context, `wait --for=delete namespace/${namespace} --timeout=${scaledTimeout(90)}s`)
@@ -326,8 +325,16 @@ async function installAgentsWithAllowList(context: ScenarioContext): Promise<voi
   })
   const spec = { clusterName: 'skep', list: 'Allow', infoHashes: ['a'.repeat(40)] }
   const policy = { apiVersion: 'skep.dev/v1alpha1', kind: 'TorrentPolicy', metadata: { name: 'allow' }, spec }
-  await kubectl(context, 'apply -f -', JSON.stringify(policy))
-  await waitUntilReady(context, 'torrentpolicy/allow')
+  const applyPolicy = async (): Promise<void> => {
+    await kubectl(context, 'apply -f -', JSON.stringify(policy))
+    await waitUntilReady(context, 'torrentpolicy/allow')
+  }
+  await applyPolicy()
+  await kubectl(context, 'delete torrentpolicy/allow')
+  await waitFor('the list of a deleted policy is off', 30, async () =>
+    (await kubectl(context, 'get tc/skep -o yaml')).includes('allow-policy') ? 'it is still on' : undefined,
+  )
+  await applyPolicy()
 }
 
 export const datasetFaultsScenario: Scenario = {
