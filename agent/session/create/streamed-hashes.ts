@@ -1,22 +1,27 @@
 // Hashes the pieces of a future torrent while its files arrive, so that creating it need not read them again.
 // Whatever does not go as planned only leaves pieces without a hash.
 
+import { createHash, type Hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
+import { LEAF_BYTES, merkleRoot, NODE_BYTES, treeWidthFor } from '../../../lib/wire/bittorrent/merkle.ts'
 import { FileLayout } from '../../storage/fs/layout.ts'
-import { runHashJob } from '../../storage/io/hashing/job.ts'
-import {
-  defaultPieceLengthFor,
-  findPieceLengthError,
-  HASH_KIND_BY_VERSION,
-  layOutFiles,
-  type TorrentVersion,
-} from './info.ts'
+import { hash } from '../../storage/io/hashing/hash.ts'
+import { hashLeaves } from '../../storage/io/hashing/multi-buffer.ts'
+import { defaultPieceLengthFor, findPieceLengthError, layOutFiles, type TorrentVersion } from './info.ts'
 
-/** The limit on the bytes that wait for the rest of their piece. */
-const MAX_PENDING_BYTES = 64 << 20
+/** The limit on the bytes that wait for an earlier file in their piece. Only v1 pieces span files. */
+const MAX_EARLY_BYTES = 64 << 20
 
-type PendingPiece = { missingBytes: number; readonly parts: { at: number; bytes: Buffer }[] }
+type PendingPiece = {
+  /** The offsets in the torrent of the next byte to hash, and of the end of the data before any padding. */
+  at: number
+  readonly end: number
+  readonly sha1: Hash | null
+  /** The hashes of the complete leaves, and the bytes after those. */
+  readonly leaves: Uint8Array[]
+  rest: Buffer
+}
 
 const extentsOf = ({ files, pieceLengthBytes }: Contents) => [
   pieceLengthBytes,
@@ -31,7 +36,10 @@ export class StreamedHashes {
   private readonly files: { readonly index: number; nextOffset: number }[] = []
   private readonly hashes = new Map<number, Uint8Array>()
   private readonly pending = new Map<number, PendingPiece>()
-  private pendingBytes = 0
+  /** By offset in the torrent. */
+  private readonly earlyParts = new Map<number, Buffer>()
+  private earlyBytes = 0
+  private zeros: Buffer | undefined
 
   /** `files` must be in the order of the torrent. */
   constructor(
@@ -53,7 +61,7 @@ export class StreamedHashes {
     )
   }
 
-  /** Takes bytes that were written to the file with this index in `files`. They must not change later. */
+  /** Takes bytes that were written to the file with this index in `files`. */
   add(fileNumber: number, offset: number, bytes: Buffer): void {
     const { layout } = this
     const file = this.files[fileNumber]
@@ -88,29 +96,44 @@ export class StreamedHashes {
     )
   }
 
-  private addPart(layout: FileLayout, piece: number, at: number, bytes: Buffer): void {
+  private addPart(layout: FileLayout, index: number, at: number, bytes: Buffer): void {
     const { pieceLengthBytes, lengthBytes: totalBytes } = layout.contents
-    const start = piece * pieceLengthBytes
+    const start = index * pieceLengthBytes
     const lengthBytes = Math.min(pieceLengthBytes, totalBytes - start)
-    const dataBytes = (): number =>
-      layout.splitRangeByFile(start, lengthBytes).reduce((sum, range) => sum + range.lengthBytes, 0)
-    if (!this.pending.has(piece) && this.pendingBytes > MAX_PENDING_BYTES) return
-    const pending = this.pending.getOrInsertComputed(piece, () => ({ missingBytes: dataBytes(), parts: [] }))
-    pending.parts.push({ at, bytes })
-    this.pendingBytes += bytes.length
-    if ((pending.missingBytes -= bytes.length) > 0) return
-    this.pending.delete(piece)
-    const paddingBytes = lengthBytes - dataBytes()
-    this.pendingBytes -= lengthBytes - paddingBytes
-    const inputRanges = [
-      ...pending.parts
-        .sort((a, b) => a.at - b.at)
-        .map(({ bytes }) => ({ descriptorOrBytes: bytes, offsetBytes: 0, lengthBytes: bytes.length })),
-      { descriptorOrBytes: null, offsetBytes: 0, lengthBytes: paddingBytes },
-    ]
-    this.hashes.set(
-      piece,
-      runHashJob({ inputRanges, pieceLengthBytes: lengthBytes, kind: HASH_KIND_BY_VERSION[this.version] }),
-    )
+    const piece = this.pending.getOrInsertComputed(index, () => ({
+      at: start,
+      end: layout.splitRangeByFile(start, lengthBytes).reduce((sum, range) => sum + range.lengthBytes, start),
+      sha1: this.version === 'v2' ? null : createHash('sha1'),
+      leaves: [],
+      rest: Buffer.alloc(0),
+    }))
+    if (at !== piece.at) {
+      if (this.earlyBytes > MAX_EARLY_BYTES) return
+      this.earlyBytes += bytes.length
+      this.earlyParts.set(at, Buffer.from(bytes))
+      return
+    }
+    for (let part: Buffer | undefined = bytes; part !== undefined; ) {
+      piece.sha1?.update(part)
+      piece.at += part.length
+      if (this.version !== 'v1') addLeaves(piece, part)
+      part = this.earlyParts.get(piece.at)
+      if (this.earlyParts.delete(piece.at)) this.earlyBytes -= part!.length
+    }
+    if (piece.at < piece.end) return
+    this.pending.delete(index)
+    const padding = (this.zeros ??= Buffer.alloc(pieceLengthBytes)).subarray(piece.end - start, lengthBytes)
+    const hashes: Uint8Array[] = piece.sha1 ? [piece.sha1.update(padding).digest()] : []
+    const leaves = Buffer.concat(piece.leaves)
+    if (leaves.length > 0) hashes.push(merkleRoot(leaves, treeWidthFor(leaves.length / NODE_BYTES), hash))
+    this.hashes.set(index, new Uint8Array(Buffer.concat(hashes)))
   }
+}
+
+/** Hashes the leaves (BEP 52) that `part` completes. `piece.at` is the end of `part`. */
+function addLeaves(piece: PendingPiece, part: Buffer): void {
+  const bytes = piece.rest.length > 0 ? Buffer.concat([piece.rest, part]) : part
+  const end = bytes.length - (piece.at < piece.end ? bytes.length % LEAF_BYTES : 0)
+  piece.leaves.push(hashLeaves(bytes.subarray(0, end)))
+  piece.rest = Buffer.from(bytes.subarray(end))
 }

@@ -167,6 +167,29 @@ export class OriginClient {
   }
 }
 
+/**
+ * Yields the chunks of a body. Each is valid only until the next is requested. Node allocates every chunk
+ * twice, for the socket and for the response. Unless they are freed here, they cause 60 full collections per GiB.
+ */
+export async function* readChunks(response: IncomingMessage): AsyncGenerator<Buffer> {
+  const { socket } = response
+  const used: Buffer[] = []
+  const collect = (bytes: Buffer): unknown => response.complete || used.push(bytes)
+  socket.on('data', collect)
+  try {
+    for await (const chunk of response as AsyncIterable<Buffer>) {
+      yield chunk
+      used.push(chunk)
+      if (response.readableLength > 0) continue
+      // A part of a larger buffer, such as Node's pool, has other users.
+      for (const { buffer, length } of used.splice(0))
+        if (length > 0 && length === buffer.byteLength) (buffer as ArrayBuffer).transfer(0)
+    }
+  } finally {
+    socket.off('data', collect)
+  }
+}
+
 /** Socket errors name the calls `connect`, `read` and `write` too, so `Download` marks its own. */
 const isFileSystemError = (error: object): boolean => 'isFromDisk' in error
 

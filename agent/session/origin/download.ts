@@ -5,10 +5,10 @@
 import { createHash, type Hash } from 'node:crypto'
 import { type FileHandle, open } from 'node:fs/promises'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
-import { type OriginClient, OriginError } from './client.ts'
+import { type OriginClient, OriginError, readChunks } from './client.ts'
 
 const STRONG_ETAG = /^".{1,254}"$/
-const WRITE_BYTES = 1 << 20
+const WRITE_BYTES = 512 << 10
 
 /** A file of a source. The optional fields are what the user, a listing or a probe says about it. */
 export type OriginFile = {
@@ -24,6 +24,7 @@ export type OriginFile = {
 
 export type DownloadEvents = {
   readonly onReceived: (count: number) => void
+  /** `bytes` are valid only during the call. */
   readonly onWritten: (offset: number, bytes: Buffer) => void
 }
 
@@ -119,32 +120,33 @@ export class Download {
     }
     // A failed write may have left a part of its bytes.
     await onDisk(handle.truncate(this.writtenBytes))
-    const chunks: Buffer[] = []
-    let receivedBytes = this.writtenBytes
+    const buffer = Buffer.allocUnsafe(
+      range.end - range.start < WRITE_BYTES ? range.end - range.start : WRITE_BYTES,
+    )
+    let bufferedBytes = 0
     const flush = async (): Promise<void> => {
-      const batch = chunks.splice(0)
-      const { bytesWritten } = await onDisk(handle.writev(batch))
-      // A full disk first causes a short write. Writing the rest gives the error.
-      if (bytesWritten < receivedBytes - this.writtenBytes)
-        await onDisk(handle.writeFile(Buffer.concat(batch).subarray(bytesWritten)))
-      for (const bytes of batch) {
-        for (const hash of Object.values(this.hashes!)) hash?.update(bytes)
-        onWritten(this.writtenBytes, bytes)
-        this.writtenBytes += bytes.length
-      }
+      const bytes = buffer.subarray(0, bufferedBytes)
+      bufferedBytes = 0
+      await onDisk(handle.writeFile(bytes))
+      for (const hash of Object.values(this.hashes!)) hash?.update(bytes)
+      onWritten(this.writtenBytes, bytes)
+      this.writtenBytes += bytes.length
     }
     try {
-      for await (const chunk of response as AsyncIterable<Buffer>) {
-        receivedBytes += chunk.length
+      for await (const chunk of readChunks(response)) {
+        const receivedBytes = this.writtenBytes + bufferedBytes + chunk.length
         if (receivedBytes > range.end) throw this.startOver('the response is longer than its range')
-        chunks.push(chunk)
         onData(receivedBytes > this.furthestBytes)
         this.furthestBytes = Math.max(this.furthestBytes, receivedBytes)
         onReceived(chunk.length)
-        if (receivedBytes >= this.writtenBytes + WRITE_BYTES) await flush()
+        for (let at = 0; at < chunk.length; ) {
+          const count = chunk.copy(buffer, bufferedBytes, at)
+          at += count
+          if ((bufferedBytes += count) === buffer.length) await flush()
+        }
       }
     } finally {
-      if (chunks.length > 0) await flush()
+      if (bufferedBytes > 0) await flush()
     }
     if (this.writtenBytes < range.size) throw new Error('the response ended early')
   }
@@ -203,7 +205,9 @@ function rangeOf(statusCode: number, headers: IncomingHttpHeaders): ByteRange | 
   if (range === undefined) return statusCode === 200 ? { start: 0, end: length, size: length } : null
   const [, first, last, total] = /^bytes (\d+)-(\d+)\/(\d+)$/.exec(range) ?? []
   const [start, end, size] = [Number(first), Number(last) + 1, Number(total)]
-  return end <= size && (Number.isNaN(length) || length === end - start) ? { start, end, size } : null
+  return start < end && end <= size && (Number.isNaN(length) || length === end - start)
+    ? { start, end, size }
+    : null
 }
 
 /** Throws if a response's body may not be the file that the user expects, unless a digest will tell. */

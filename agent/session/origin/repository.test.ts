@@ -122,8 +122,9 @@ test('an HTTPS_PROXY that cannot be used is not bypassed, and its password is no
 
 test('HTTPS goes through HTTPS_PROXY with a private CA, and still reaches no internal address', async (t) => {
   const authority = createCertificateAuthority('test', 1)
+  const body = randomBytes(3_000_000)
   const server = createTlsServer(authority.issue({ names: ['localhost'], days: 1 }), (_, response) =>
-    response.end('data'),
+    response.end(body),
   )
   const targets: string[] = []
   const proxy = createServer().on('connect', ({ url }, socket) => {
@@ -148,7 +149,7 @@ test('HTTPS goes through HTTPS_PROXY with a private CA, and still reaches no int
   const fetch = await newFetch(t, url)
   await assert.rejects(fetch.run(sourceOf([url])), /certificate/)
   await fetch.run(source)
-  assert.deepEqual(await fetch.files(), { file: Buffer.from('data') })
+  assert.deepEqual(await fetch.files(), { file: body })
   assert.deepEqual(new Set(targets.splice(0)), new Set([new URL(url).host]))
   process.env.NO_PROXY = 'example.org, localhost'
   await fetch.run(source)
