@@ -56,6 +56,7 @@ export class OriginClient {
   private readonly httpAgents: Readonly<Record<string, Agent>>
   private readonly httpsProxy: HttpsProxy
   private readonly respondingHosts = new Set<string>()
+  private readonly pageUrls = new Set<string>()
   /** All requests wait until this time, from `Retry-After`. */
   private pausedUntilMs = 0
 
@@ -124,8 +125,10 @@ export class OriginClient {
     }
   }
 
-  /** Returns a whole response, such as a page of a listing. */
-  getWhole(url: string): Promise<Response> {
+  /** Returns a page of a listing. Throws if it was requested before, because the listing would not end. */
+  getPage(url: string): Promise<Response> {
+    if (this.pageUrls.has(url)) throw new Error('the pages repeat')
+    this.pageUrls.add(url)
     return this.get(url, {
       async read(response, onData) {
         const chunks: Buffer[] = []

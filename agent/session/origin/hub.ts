@@ -15,7 +15,10 @@ export async function listHubRepository(
     repository,
   )!
   const hubUrl = endpoint.replace(/\/+$/, '')
-  const hub = { hubUrl, fetch: (url: unknown) => client.getWhole(String(url)) }
+  // A mirror's link to the next page can name the Hub behind it, which must not get the mirror's token.
+  const atEndpoint = (url: string): string =>
+    url.startsWith(`${hubUrl}/`) ? url : hubUrl + (/\/api\/(models|datasets)\/.*/.exec(url)?.[0] ?? '/')
+  const hub = { hubUrl, fetch: (url: unknown) => client.getPage(atEndpoint(String(url))) }
   const query = { ...hub, name: name!, revision, additionalFields: ['sha' as const] }
   const { sha: commit } = await (datasets ? datasetInfo(query) : modelInfo(query))
   if (!/^[0-9a-f]{40}$/.test(commit))

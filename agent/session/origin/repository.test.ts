@@ -94,6 +94,15 @@ test('a listing with a path that leaves the folder, or that is no listing, is an
   }
 })
 
+test('the next page comes from a mirror even if its link names another Hub, and pages that repeat are invalid', async (t) => {
+  const { hub, storage, source, fetch } = await startHub(t)
+  hub.intercept = ({ url }, response) => {
+    const link = `<http://${storage.hostPort}${url!.split('?')[0]}?cursor=1>; rel="next"`
+    return url!.includes('/tree/') && !!response.writeHead(200, { link }).end('[]')
+  }
+  await assert.rejects(fetch.run(source), /the pages repeat/)
+})
+
 test('an empty S3 object above others marks a folder, and a prefix that names an object gets a hint', async (t) => {
   const origin = await startOrigin(t)
   const objects = { 'set/a': '', 'set/a/b': 'data', 'set/empty': '' }
@@ -106,6 +115,7 @@ test('an empty S3 object above others marks a folder, and a prefix that names an
   const fetch = await newFetch(t, endpoint)
   const run = (repository: string) => fetch.run({ kind: 'repository', repository, endpoint })
   await assert.rejects(run('s3://bucket/set/a/b'), /no files; .* must be a folder/)
+  await assert.rejects(run('s3://bucket/other/../set'), /the prefix has/)
   await run('s3://bucket/set')
   assert.deepEqual(await fetch.files(), { 'a/b': Buffer.from('data'), empty: Buffer.alloc(0) })
 })

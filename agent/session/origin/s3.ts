@@ -20,6 +20,9 @@ export function listBucket(
 ): Listing {
   const [, bucket, folder] = /^s3:\/\/([^/]+)\/?(.*?)\/?$/.exec(repository)!
   const prefix = folder && `${folder}/`
+  // A URL would lose these segments, and name another object.
+  if (/\/\.\.?\//.test(`/${prefix}`))
+    throw new OriginError('InvalidSource', `cannot fetch ${repository}: the prefix has a segment . or ..`)
   // Amazon's certificate does not cover a bucket with a dot as a host name.
   const base =
     endpoint === undefined && !bucket!.includes('.')
@@ -42,7 +45,7 @@ export function listBucket(
   async function* files(): Listing['files'] {
     for (let token = ''; ; ) {
       const after = token && `&continuation-token=${encodeURIComponent(token)}`
-      const response = await client.getWhole(
+      const response = await client.getPage(
         `${base}/?list-type=2&prefix=${encodeURIComponent(prefix!)}${after}`,
       )
       const page = parseXml(await response.text()).root
@@ -59,13 +62,8 @@ export function listBucket(
           }
       }
       if (textOf(page, 'IsTruncated') !== 'true') return
-      const next = textOf(page, 'NextContinuationToken')
-      if (next === '' || next === token)
-        throw new OriginError(
-          'InvalidSource',
-          'the listing is incomplete: the server does not say how to continue',
-        )
-      token = next
+      token = textOf(page, 'NextContinuationToken')
+      if (token === '') throw new Error('it does not say how to continue')
     }
   }
   return { files: files() }

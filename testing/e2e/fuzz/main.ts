@@ -24,6 +24,7 @@ import { dhtTargets } from './targets/dht.ts'
 import { localDiscoveryTargets } from './targets/local-discovery.ts'
 import { lanTargets } from './targets/multicast.ts'
 import { networkTargets, portMappingTargets } from './targets/network.ts'
+import { originTargets } from './targets/origins.ts'
 import { pairingTargets } from './targets/pairing.ts'
 import {
   type FuzzTarget,
@@ -85,12 +86,12 @@ class TargetRunner {
   }
 
   /** Runs one slice of cases, up to `maxCases` in total. Stops at the first failure. */
-  run(maxCases: number): void {
+  async run(maxCases: number): Promise<void> {
     const { target, random } = this
     const begin = performance.now()
     try {
       for (const end = Math.min(maxCases, this.cases + CASES_PER_TURN); this.cases < end; this.cases++)
-        target.run(random)
+        await target.run(random)
     } catch (error) {
       const { last } = target
       const shown = typeof last === 'string' ? JSON.stringify(last) : Buffer.from(last).toString('hex')
@@ -101,18 +102,18 @@ class TargetRunner {
 }
 
 /** Runs the targets round-robin until each has run `maxCases` cases or `endMs` is reached. */
-function runTargetsRoundRobin(
+async function runTargetsRoundRobin(
   suite: Suite,
   runners: readonly TargetRunner[],
   maxCases: number,
   endMs: number,
-): void {
+): Promise<void> {
   let [turns, warm, lastProgressMs] = [0, 0, performance.now()]
   const isActive = (one: TargetRunner): boolean => one.failure === null && one.cases < maxCases
   // Every target gets its first turn, however slow the machine is.
   const hasTime = (): boolean => turns === 0 || performance.now() < endMs
   while (runners.some(isActive) && hasTime()) {
-    for (const one of runners) if (isActive(one) && hasTime()) one.run(maxCases)
+    for (const one of runners) if (isActive(one) && hasTime()) await one.run(maxCases)
     if (++turns === WARMUP_TURNS) warm = heapBytesAfterGc()
     if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) continue
     lastProgressMs = performance.now()
@@ -149,6 +150,7 @@ const PARSER_TARGETS: FuzzTarget[] = [
   ...torrentTargets(),
   ...TRACKER_TARGETS,
   ...UTP_TARGETS,
+  ...originTargets(),
 ]
 
 type Options = { minutes?: number; each?: number; datagrams: number; seed: number; only?: string[] }
@@ -194,14 +196,14 @@ await runSuite<Options>(command, {
         .filter(({ target }) => wanted(target.name))
     // The parsers get all the time if the packet target is not selected.
     const share = wanted(PACKET_TARGET.name) ? PARSER_TIME_SHARE : 1
-    runTargetsRoundRobin(
+    await runTargetsRoundRobin(
       suite,
       runners(PARSER_TARGETS),
       options.each ?? Math.ceil(minutes * CASES_PER_MINUTE),
       begin + totalMs * share,
     )
     const packetEndMs = Math.max(begin + totalMs * PACKET_SHARE, performance.now() + MIN_PHASE_MS)
-    runTargetsRoundRobin(suite, runners([PACKET_TARGET]), datagrams, packetEndMs)
+    await runTargetsRoundRobin(suite, runners([PACKET_TARGET]), datagrams, packetEndMs)
     if (!wanted('socket')) return
     await suite.scenario('socket', async () => {
       const [udp, http] = (await freePorts(2)) as [number, number]

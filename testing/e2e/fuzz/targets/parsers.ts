@@ -38,14 +38,14 @@ const MAX_TEXT_LENGTH = 9000
 
 export type FuzzTarget = {
   readonly name: string
-  /** Generates and runs one input. If it throws, `last` holds that input. */
-  run(random: Random): void
+  /** Generates and runs one input. If it throws or rejects, `last` holds that input. */
+  run(random: Random): unknown
   last: Uint8Array | string
 }
 
 export const defineTarget = (
   name: string,
-  run: (random: Random, keep: (made: Uint8Array | string) => void) => void,
+  run: (random: Random, keep: (made: Uint8Array | string) => void) => unknown,
 ): FuzzTarget => {
   const made: FuzzTarget = {
     name,
