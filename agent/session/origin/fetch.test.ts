@@ -272,6 +272,39 @@ test('a known file is reused only for its digest, or for the same resource, enti
   }
 })
 
+test('the next run fetches a file again unless its server, entity tag and size are known and equal', async (t) => {
+  const [first, second] = [await startOrigin(t), await startOrigin(t)]
+  const urls = [first.serve('/file', BYTES), second.serve('/file', BYTES)]
+  const fetch = await newFetch(t, ...urls)
+  for (const [server, etag, text] of [
+    [0, 'W/"1"', 'a'],
+    [0, 'W/"1"', 'b'],
+    [0, '"1"', 'c'],
+    [0, '"1"', 'dd'],
+    [1, '"1"', 'ee'],
+  ] as const) {
+    first.intercept = second.intercept = ({ headers }, response) => {
+      // Without this header, a server may choose any encoding (RFC 9110, section 12.5.3).
+      const status = headers['accept-encoding'] === 'identity' ? 200 : 406
+      return Boolean(response.writeHead(status, { etag, 'content-length': text.length }).end(text))
+    }
+    await fetch.run(sourceOf([urls[server]!]))
+    assert.equal(String((await fetch.files()).file), text)
+  }
+})
+
+test('the next run replaces a reused file without writing to it', async (t) => {
+  const origin = await startOrigin(t)
+  const url = origin.serve('/a', BYTES)
+  const [source, old, fetch] = [sourceOf([url]), await newFetch(t, url), await newFetch(t, url)]
+  const { fingerprints } = await old.run(source)
+  const knownFiles = [{ storedAt: join(old.directory, 'a'), fingerprints: fingerprints[0]! }]
+  await fetch.run(source, { knownFiles })
+  origin.serve('/a', OTHER)
+  await fetch.run(source, { knownFiles })
+  assert.deepEqual([await old.files(), await fetch.files()], [{ a: BYTES }, { a: OTHER }])
+})
+
 test('many small files share a few connections, and progress reaches 1', async (t) => {
   const origin = await startOrigin(t)
   const urls = Array.from({ length: 200 }, (_, i) => origin.serve(`/${i}`, randomBytes(1 + i)))

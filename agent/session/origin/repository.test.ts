@@ -118,6 +118,8 @@ test('an empty S3 object above others marks a folder, and a prefix that names an
   await assert.rejects(run('s3://bucket/other/../set'), /the prefix has/)
   await run('s3://bucket/set')
   assert.deepEqual(await fetch.files(), { 'a/b': Buffer.from('data'), empty: Buffer.alloc(0) })
+  origin.serve('/bucket/', Buffer.from(String(listing).replace('>', '><IsTruncated>true</IsTruncated>')))
+  await assert.rejects(run('s3://bucket/set'), /does not say how to continue/)
 })
 
 test('an HTTPS_PROXY that cannot be used is not bypassed, and its password is not shown', async (t) => {
