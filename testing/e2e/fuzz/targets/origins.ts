@@ -119,7 +119,7 @@ export const originTargets = (): FuzzTarget[] => [
     keep(JSON.stringify(source))
     // The agent must accept what the operator does.
     if (findSourceError(source) === null)
-      v.parse(datasetPayloadFields.source, httpSourceOf({ spec: { source } } as Torrent, {}))
+      v.parse(datasetPayloadFields.source, httpSourceOf({ spec: { source } } as unknown as Torrent, {}))
   }),
   defineTarget('origins: patterns', (random, keep) => {
     const [path, pattern] = [randomPath(random) + randomPath(random), randomPath(random)]
