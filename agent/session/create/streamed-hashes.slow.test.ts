@@ -11,7 +11,7 @@ import { StreamedHashes } from './streamed-hashes.ts'
 
 const BYTES = randomBytes(9 << 20)
 
-/** Streams files of these sizes at once, through a buffer that is reused. Each file is the start of `BYTES`. */
+/** Streams files of these sizes at once, through one buffer. Each file is the start of `BYTES`. */
 function assertAllHashes(random: Random, sizes: number[], version: TorrentVersion, pieceLengthBytes: number) {
   const files = sizes.map((sizeBytes, i) => ({ path: `${100 + i}`, sizeBytes, offset: 0 }))
   const streamed = new StreamedHashes(files, { version, isDirectory: true, pieceLengthBytes })

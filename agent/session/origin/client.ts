@@ -172,7 +172,7 @@ export class OriginClient {
 
 /**
  * Yields the chunks of a body. Each is valid only until the next is requested. Node allocates every chunk
- * twice, for the socket and for the response. Unless they are freed here, they cause 60 full collections per GiB.
+ * twice, for the socket and for the response. Without freeing, they cause 60 full collections per GiB.
  */
 export async function* readChunks(response: IncomingMessage): AsyncGenerator<Buffer> {
   const { socket } = response

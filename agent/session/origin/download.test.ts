@@ -1,4 +1,4 @@
-// Tests the checks of each response and the delays between requests, with scripted responses and a mock clock.
+// Tests the checks of each response and the delays between requests, with scripted responses.
 
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'

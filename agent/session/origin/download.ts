@@ -194,7 +194,7 @@ const onDisk = <T>(operation: Promise<T>): Promise<T> =>
     throw Object.assign(error, { isFromDisk: true })
   })
 
-/** The offsets of a response's body (`end` is exclusive) and the size of the whole file, or NaN if unknown. */
+/** The offsets of a response's body (`end` is exclusive) and the size of the file, or NaN. */
 type ByteRange = { readonly start: number; readonly end: number; readonly size: number }
 
 /** Returns null if the headers contradict each other. */
