@@ -29,7 +29,6 @@ import type { ControlledAgent, ControlPortCommandName, MediaFile } from './state
 import { parsePeerAddress } from './state/priorities.ts'
 import type { PublishDirOrigin } from './state/state-store.ts'
 import { summarizeKeptFiles } from './status.ts'
-import type { TorrentHandle } from './torrent-handle.ts'
 
 type SessionCommand = Exclude<Command, { command: ControlPortCommandName }>
 type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
@@ -58,7 +57,6 @@ export class CommandHandler implements ControlledAgent {
   private readonly options: CommandHandlerOptions
   /** Tracker URLs with passkeys hidden. The array is never replaced, so state patches do not resend it. */
   private readonly maskedTrackerUrls: readonly string[]
-  private lastAwake = new Set<TorrentHandle>()
 
   constructor(session: Session, options: CommandHandlerOptions) {
     this.session = session
@@ -85,11 +83,8 @@ export class CommandHandler implements ControlledAgent {
     }
   }
 
-  listTorrentRows(onlyAwake = false): Iterable<TorrentRow> {
-    if (!onlyAwake) return this.session.torrentRows()
-    const before = this.lastAwake
-    this.lastAwake = new Set(this.session.indexes.awake)
-    return Array.from(before.union(this.lastAwake), (entry) => entry.toStatusRow())
+  listTorrentRows(): Iterable<TorrentRow> {
+    return this.session.torrentRows()
   }
 
   findTorrentRow(infoHash: string): TorrentRow | undefined {

@@ -12,8 +12,8 @@ import { fetchWithLimits } from '../network/fetch.ts'
 import type { Network } from '../network/network.ts'
 import type { EventLog } from './state/event-log.ts'
 
-type HookEvent = 'complete' | 'error'
-type HookTorrent = { readonly eventLog: EventLog; toStatusRow(): TorrentRow }
+export type HookEvent = 'complete' | 'error'
+export type HookTorrent = { readonly eventLog: EventLog; toStatusRow(): TorrentRow }
 type HookValues = Readonly<Record<string, string | number | null | readonly string[]>>
 
 /** Maximum number of running hooks for each event. At most one further hook per torrent and event waits. */
@@ -34,6 +34,8 @@ export type HooksOptions = {
 }
 
 export class Hooks {
+  /** Called when a download completes or a problem begins, whether or not there is a hook. */
+  onEvent?: (event: HookEvent, torrent: HookTorrent) => void
   private readonly options: HooksOptions
   private readonly stopping = new AbortController()
   private readonly limits = {
@@ -52,13 +54,13 @@ export class Hooks {
 
   /** Takes a torrent's current problem, or null, and runs the error hook when a problem begins. */
   reportProblem(torrent: HookTorrent, problem: string | null, nowMs: number): void {
-    if (!this.has('error')) return
     const last = this.lastErrors.get(torrent)
     if (problem === null) {
       if (last !== undefined) last.isResolved = true
     } else if (last === undefined || (last.isResolved && nowMs >= last.nextHookAtMs)) {
       const error = { isResolved: false, nextHookAtMs: Number.POSITIVE_INFINITY }
       this.lastErrors.set(torrent, error)
+      this.onEvent?.('error', torrent)
       void this.run('error', torrent).then(() => (error.nextHookAtMs = nowMs + ERROR_HOOK_INTERVAL_MS))
     }
   }

@@ -844,9 +844,7 @@ export class TorrentHandle {
     const isWaking = this.wasLastDormant && run.torrent.hasAllPieces
     // A dormant torrent that has lost pieces must tell its trackers.
     if (this.wasLastDormant && !isWaking) this.stopDiscovery()
-    // Notifications come from polling the awake torrents, which must not miss a very short download.
-    const secondsUntilDormant = run.isComplete ? 0 : DORMANT_AFTER_SECONDS
-    this.enter({ kind: 'running', run, savedTransferBytes: 0, secondsUntilDormant })
+    this.enter({ kind: 'running', run, savedTransferBytes: 0, secondsUntilDormant: 0 })
     this.applyRateLimits()
     applySavedSettings(run, this.record)
     // A `prioritize` command may have arrived while the files were being checked.
@@ -1123,6 +1121,7 @@ export class TorrentHandle {
       completedAt: now(),
       completionHookDue: wasDownloaded && hooks.has('complete') && this.record.datasetRole === null,
     })
+    hooks.onEvent?.('complete', this)
   }
 
   private get state(): TorrentState {

@@ -46,7 +46,7 @@ export async function openControlApi(
   const certificate = await loadTlsCertificate(config, log)
   shutdownCleanups.push(() => certificate?.stop())
   const handlers = probeHandlersOf(sources)
-  const push = await openPushNotifier(context, agent, network)
+  const push = await openPushNotifier(context, sources)
   const devices = await loadPairedDevices(dataDir, log, (device) => push.onDeviceRevoked(device))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
   const accessControl = new AccessControl(

@@ -1,27 +1,23 @@
-// Loads the Web Push state from the data directory and starts polling torrents for notifications. An
+// Loads the Web Push state from the data directory and sends a notification for each event. An
 // unreadable file is an error and is not replaced, because existing subscriptions depend on its key.
 
 import { join } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { pushAddressPolicy } from '@skep/wire/agent/push.ts'
-import { NotificationDetector } from '../api/push/events.ts'
+import { notificationForEvent } from '../api/push/events.ts'
 import { PushNotifier, type StoredPushState } from '../api/push/subscriptions.ts'
-import type { Network } from '../network/network.ts'
-import type { ControlledAgent } from '../session/state/controlled-agent.ts'
+import type { SessionContext } from '../session/context.ts'
 import { writeStateFile } from '../session/state/state-store.ts'
 import { readFileIfExists } from '../storage/fs/state-files.ts'
 import type { StartupContext } from './agent.ts'
 
 const PUSH_STATE_FILE = 'push.json'
-/** Interval at which the torrents are checked for events to notify about, in milliseconds. */
-const TORRENT_POLL_INTERVAL_MS = 2000
 
 /** Starts Web Push notifications. Rejects with `UsageError` if the state file is invalid. */
 export async function openPushNotifier(
   { config, log, shutdownCleanups }: StartupContext,
-  agent: ControlledAgent,
-  network: Network,
+  { network, hooks, now }: SessionContext,
 ): Promise<PushNotifier> {
   const path = join(config.dataDir, PUSH_STATE_FILE)
   const text = await readFileIfExists(path)
@@ -36,18 +32,11 @@ export async function openPushNotifier(
       : { createAgent: (allowsAddress) => network.createHttpAgents({ allowsAddress })['https:'] }),
     onSendError: (reason) => log.warn({ reason }, 'cannot send a notification'),
   })
-  const detector = new NotificationDetector()
-  // Poll even without subscribers, so that a new subscriber gets the very next event.
-  const poll = (): void => {
-    for (const notification of detector.detectNotifications(agent.listTorrentRows(true), Date.now()))
-      notifier.notifyAllSubscribers(notification)
+  hooks.onEvent = (event, torrent) => {
+    const notification = notificationForEvent(event, torrent, now())
+    if (notification !== null) notifier.notifyAllSubscribers(notification)
   }
-  poll()
-  const timer = setInterval(poll, TORRENT_POLL_INTERVAL_MS)
-  shutdownCleanups.push(() => {
-    clearInterval(timer)
-    notifier.stop()
-  })
+  shutdownCleanups.push(() => notifier.stop())
   return notifier
 }
 

@@ -6,7 +6,6 @@ import { glob, mkdir, readFile, rm, truncate, writeFile } from 'node:fs/promises
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
-import { NotificationDetector } from '../api/push/events.ts'
 import { UtpEndpoint } from '../network/transport/utp.ts'
 import { createTorrent } from '../session/create/create.ts'
 import type { Session } from '../session/session.ts'
@@ -75,19 +74,22 @@ for (const [name, encryption, seedDials] of [
     await leecher.untilDownloaded()
   })
 
-test('a download that ends between two ticks stays awake, so that its notification is sent', async (t) => {
+test('a download reports its completion once, however soon it sleeps and wakes, and then a failure', async (t) => {
   const seed = await startDormantSeed(t)
   const { session, handle, untilDownloaded } = await startLeecher(t, seed)
-  t.mock.method(session.scheduler, 'tick', () => {})
+  const events: string[] = []
+  session.context.hooks.onEvent = (event) => events.push(event)
   handle.connectToPeers([endpointOf(seed)])
   await untilDownloaded()
-  const isSaved = async () => (await handle.fileManager!.checkCompleteAndUnchanged()) !== null
-  await until('the resume data is saved', TIMEOUT_MS, isSaved)
-  await until('the seeds disconnect', TIMEOUT_MS, () => handle.runningTorrent!.isIdleSeed)
-  handle.tick(Date.now(), true)
-  // This waits for the tasks that the tick has queued.
-  await handle.startOrStopAsConfigured()
-  assert.ok(session.indexes.awake.has(handle))
+  await seed.session.pause([seed.handle])
+  await until('the download is dormant', TIMEOUT_MS, () => {
+    handle.tick(Date.now(), true)
+    return handle.wasLastDormant
+  })
+  await handle.wake()
+  await rm(handle.toStatusRow().path!)
+  await until('the failure is reported', TIMEOUT_MS, () => events.includes('error'))
+  assert.deepEqual(events, ['complete', 'error'])
 })
 
 test('a handshake over uTP wakes a dormant torrent', async (t) => {
@@ -278,12 +280,4 @@ test('both APIs list dormant torrents as complete, and wake none', async (t) => 
   await get('sync/maindata')
   const mine = new Set((await list()).map(({ infoHash }) => infoHash))
   assert.ok(wake.mock.calls.every((call) => !mine.has((call.this as TorrentHandle).record.infoHash)))
-})
-
-test('a download that wakes is not reported as done again', async (t) => {
-  const row = { ...(await startDormantSeed(t)).handle.toStatusRow(), downloadedBytes: 1, completedAt: 5 }
-  const detector = new NotificationDetector()
-  detector.detectNotifications([], 10)
-  assert.deepEqual(detector.detectNotifications([row], 20), [])
-  assert.equal(detector.detectNotifications([{ ...row, infoHash: 'new', completedAt: 25 }], 30).length, 1)
 })

@@ -8,7 +8,7 @@ import type { Logger } from '@skep/runtime/log.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { notificationFor } from '@skep/wire/agent/notification.ts'
 import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
-import { NotificationDetector } from '../api/push/events.ts'
+import { notificationForEvent } from '../api/push/events.ts'
 import type { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { SettingsStore } from '../session/state/settings.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
@@ -128,14 +128,11 @@ test('recognizes the only seed of a swarm with leechers', () => {
 test('notifies once when a download fails or finishes, but not for a repeated error or data already on disk', () => {
   const downloading: TorrentRow = { ...SEEDING_TORRENT_ROW, state: 'downloading', completedAt: null }
   const full = { ...downloading, problem: 'the disk is full' }
-  const detector = new NotificationDetector()
-  const kinds = (row: TorrentRow, nowMs: number): string[] =>
-    detector.detectNotifications([row], nowMs).map(({ kind }) => kind)
-  assert.deepEqual(kinds(downloading, 0), [])
-  assert.deepEqual(kinds(full, 1), ['failed'])
-  assert.deepEqual(kinds(downloading, 2), [])
-  assert.deepEqual(kinds(full, 3), [])
-  assert.deepEqual(kinds(SEEDING_TORRENT_ROW, 4), ['done'])
-  assert.deepEqual(kinds({ ...SEEDING_TORRENT_ROW, uploadedBytes: 9 }, 5), [])
+  let row: TorrentRow = full
+  const torrent = { toStatusRow: () => row }
+  const kinds = [0, 29, 30].map((minute) => notificationForEvent('error', torrent, minute * 60_000)?.kind)
+  assert.deepEqual(kinds, ['failed', undefined, 'failed'])
+  row = SEEDING_TORRENT_ROW
+  assert.equal(notificationForEvent('complete', torrent, 0)?.kind, 'done')
   assert.equal(notificationFor(undefined, { ...SEEDING_TORRENT_ROW, downloadedBytes: 0 }), null)
 })

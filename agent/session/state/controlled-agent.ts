@@ -30,8 +30,7 @@ export type PushApi = {
 export type ControlledAgent = {
   getAgentRow(): AgentRow
   /** Returns one row per torrent. An unchanged torrent yields the same object as on the previous call. */
-  /** With `onlyAwake`, lists only the torrents that are awake, or were at the previous such call. */
-  listTorrentRows(onlyAwake?: boolean): Iterable<TorrentRow>
+  listTorrentRows(): Iterable<TorrentRow>
   /**
    * Returns the requested parts of a torrent's details, or null if the torrent does not exist. Unchanged file
    * rows keep their object identity between calls.

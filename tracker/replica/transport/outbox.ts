@@ -31,10 +31,6 @@ export class Outbox {
     return this.bufferedBytes + this.unflushedSocketBytes
   }
 
-  get bufferedFrameCount(): number {
-    return this.frameCount
-  }
-
   /**
    * Queues a frame whose body is a copy of `prefix` followed by `body`. Returns false if the limit is
    * reached.
