@@ -25,6 +25,7 @@ import { CommandError } from '../session/state/command-error.ts'
 import { DataDirInUseError } from '../startup/agent.ts'
 import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import { PortInUseError } from '../startup/ports.ts'
+import { withOptionNames } from './format.ts'
 
 /** Minimum interval between status lines if standard error is not a terminal. */
 const LOG_INTERVAL_MS = 5000
@@ -134,7 +135,7 @@ export async function runInForeground(
 
 function toExitError(error: NodeJS.ErrnoException): Error {
   const { code = '', path, syscall } = error
-  const message = sanitizeForTerminal(error.message)
+  const message = sanitizeForTerminal(withOptionNames(error.message))
   const known = FILE_ERRORS[/\bENOSPC\b|\bEDQUOT\b|disk is full/.test(message) ? 'ENOSPC' : code]
   if (known) return new ExitError(`${path ? `${sanitizeForTerminal(path)}: ` : ''}${known[1]}`, known[0])
   if (error instanceof CommandError) return new ExitError(message, code === 'malformed' ? USAGE : FAILURE)

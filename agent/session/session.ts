@@ -98,6 +98,7 @@ export class Session {
   async loadAndStartTorrents(overrides: Partial<TorrentRecord> = {}): Promise<void> {
     const { log, recordStore } = this.context
     this.tick()
+    this.keptFiles = await recordStore.loadKeptFiles()
     const all = await recordStore.loadAll((path, reason) =>
       log.error({ path, reason }, 'cannot load a torrent'),
     )
@@ -358,10 +359,12 @@ export class Session {
             .flatMap((file) => [fullPath(file), file.ownedTarget])
         : [],
     )
-    this.keptFiles = summarizeKeptFiles([
-      ...kept,
-      ...this.keptFiles.filter(({ path }) => !paths.has(path)),
-    ]).kept
+    const earlier = this.keptFiles.filter(({ path }) => !paths.has(path))
+    if (count > 0 || earlier.length < this.keptFiles.length) {
+      this.keptFiles = summarizeKeptFiles([...kept, ...earlier]).kept
+      // The removal has succeeded, even if a full disk keeps the list from being saved.
+      await this.context.recordStore.saveKeptFiles(this.keptFiles).catch(() => {})
+    }
     const error = deletions.find((deletion) => deletion.error !== null)?.error
     if (error)
       throw new CommandError(

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, readFileSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
@@ -38,4 +38,42 @@ describe('on mergerfs', { skip }, () => {
     assert.deepEqual(await deleteWithFiles(f, torrent), [])
     f.assertExactFiles(fileContentsByPath(second, 'links'))
   })
+
+  for (const isComplete of [true, false])
+    test(`a missing branch stops a torrent until it is back (complete: ${isComplete})`, async (t) => {
+      const [f, torrent] = [await Fixture.createWithoutAgent(t), twoFileTorrent()]
+      const [first, second] = mountPool(f, 'category.create=ff,cache.attr=0,cache.entry=0') as [
+        string,
+        string,
+      ]
+      await f.restartAgent(CONFIG)
+      await f.addAndCheck(torrent)
+      await f.fetchFromSeeder(torrent, isComplete ? undefined : 4)
+      await f.stopAgent()
+      renameSync(join(first, 'album'), join(second, 'album'))
+      mkdirSync(join(first, 'album'))
+      renameSync(join(second, 'album/cd2'), join(first, 'album/cd2'))
+      const remaining = { 'album/cd2/two.flac': readFileSync(join(first, 'album/cd2/two.flac')) }
+      await f.restartAgent(CONFIG)
+      await f.waitUntilChecked(torrent)
+      // An unmounted disk leaves its empty mount point behind.
+      renameSync(second, `${second}.away`)
+      mkdirSync(second)
+      for (const next of [
+        () => {},
+        () => f.restartAgent(CONFIG),
+        () => f.runAndWaitForCheck('resume', torrent),
+      ]) {
+        await next()
+        assert.match((await f.waitForState(torrent, 'failed')).problem!, /files are missing: .*one\.flac/)
+        await f.connectSeeder(torrent)
+        f.assertExactFiles(remaining)
+      }
+      renameSync(`${second}.away`, second)
+      await f.waitForState(torrent, 'seeding')
+      assert.equal(f.seeder.sentBytes(torrent), torrent.data.length)
+      f.assertExactFiles(fileContentsByPath(torrent))
+      assert.deepEqual(await deleteWithFiles(f, torrent), [])
+      f.assertExactFiles({})
+    })
 })

@@ -7,7 +7,7 @@ import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import { intern } from '@skep/runtime/intern.ts'
-import type { ContentLayout, FilePriority } from '@skep/wire/agent/control.ts'
+import type { ContentLayout, FilePriority, KeptFile } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import type { DatasetRole } from '../../discovery/dataset-access.ts'
@@ -226,6 +226,7 @@ type Summaries = Readonly<
 
 /** How long the files of a removed, unfinished download are remembered: 90 days. */
 const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
+const KEPT_FILES_PATH = '../kept-files.json'
 const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
 
 export class TorrentRecordStore {
@@ -304,6 +305,19 @@ export class TorrentRecordStore {
   /** Returns the path of the record (`json`), .torrent file, resume data or ownership ledger (`files`). */
   pathOf(infoHash: string, extension: 'json' | 'torrent' | 'resume' | 'files'): string {
     return join(this.folder, `${infoHash}.${extension}`)
+  }
+
+  /** Saves the list of the files that removals have kept. */
+  saveKeptFiles(files: readonly KeptFile[]): Promise<void> {
+    const path = join(this.folder, KEPT_FILES_PATH)
+    return this.writesByInfoHash.run(path, () => writeStateFile(path, JSON.stringify(files)))
+  }
+
+  /** Returns an empty list if the file is missing or damaged. */
+  loadKeptFiles(): Promise<KeptFile[]> {
+    return readFileIfExists(join(this.folder, KEPT_FILES_PATH))
+      .then((bytes) => JSON.parse(String(bytes)).filter(({ path, reason }: KeptFile) => path && reason))
+      .catch(() => [])
   }
 
   deleteTorrentState(infoHash: string): Promise<void> {

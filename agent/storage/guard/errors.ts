@@ -2,6 +2,9 @@
 
 import type { FileState } from '../fs/file-state.ts'
 
+/** Ends the problem of a torrent that waits for the user. Each interface adds how to make the choice. */
+export const CONFLICT_ADVICE = 'Repair them in place or keep both versions'
+
 /**
  * Thrown if another program has changed or removed a torrent's file. The torrent must be closed and its files
  * checked again.

@@ -19,7 +19,7 @@ import {
 } from '../fs/file-state.ts'
 import { detectFileNameRules } from '../fs/name-rules.ts'
 import { pathsAsInTorrent, sanitizedFilePaths, withNumberSuffix } from '../fs/names.ts'
-import { DataUnavailableError } from '../guard/errors.ts'
+import { CONFLICT_ADVICE, DataUnavailableError } from '../guard/errors.ts'
 import { openIfStatAccepted } from '../guard/guard.ts'
 import { type FileLocation, isWritableRole } from '../guard/ledger.ts'
 import { TorrentPathManager } from '../guard/paths.ts'
@@ -298,7 +298,7 @@ function throwIfFilesAreUnusable(
   const undecided = filesWithVerdict('conflict').filter((file) => ledger.files[file]!.differs)
   if (undecided.length > 0)
     throw unavailable(
-      `files differ from the torrent, and may hold your edits or have other hard links: ${describe(undecided)}. Repair them in place or keep both versions, with --overwrite or --keep-both of skep agent verify or skep download`,
+      `files differ from the torrent, and may hold your edits or have other hard links: ${describe(undecided)}. ${CONFLICT_ADVICE}`,
       undecided,
     )
   // In the error, prefer the published files whose size or timestamps changed. Others may fail their hash

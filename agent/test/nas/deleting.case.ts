@@ -79,6 +79,7 @@ export function testDeletedFiles(start: Start): void {
       'second',
       'second/film.mkv',
     ])
+    await f.restartAgent()
     const { keptFiles } = (await f.client.request({ command: 'list' })).agent
     assert.deepEqual(keptFiles, [{ path: f.downloadPath('second/film.mkv'), reason: 'shared' }])
   })

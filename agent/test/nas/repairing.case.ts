@@ -5,6 +5,7 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { formatProgressLine } from '../../commands/format.ts'
 import { copyWithUserEdit, Fixture, fileContentsByPath, singleFileTorrent } from '../ownership.case.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from '../seeder.case.ts'
 import { changeVisibly, replaceWithCopy, type Start } from './helpers.case.ts'
@@ -84,7 +85,9 @@ export function testConflicts(start: Start): void {
       fs.linkSync(f.downloadPath('film.mkv'), f.downloadPath('link.mkv'))
       const edited = copyWithUserEdit(torrent.data)
       f.writeFiles({ 'film.mkv': edited })
-      assert.match((await f.runAndWaitForCheck('verify', torrent)).problem!, /film\.mkv.*--keep-both/)
+      const row = await f.runAndWaitForCheck('verify', torrent)
+      assert.match(row.problem!, /film\.mkv.*keep both versions$/)
+      assert.match(formatProgressLine(row), /--keep-both/)
       await f.restartAgent()
       assert.ok((await f.waitUntilChecked(torrent)).hasConflict)
       f.assertExactFiles({ 'film.mkv': edited, 'link.mkv': edited })
