@@ -38,32 +38,19 @@ export type CopyOptions = {
   readonly onBytesCopied?: (count: number) => void
 }
 
-/** Renames a file. Returns false if the target is on another file system. */
-export async function renameOnSameFileSystem(
+/** Renames a file, or gives it another hard link. Returns false if it must be copied instead. */
+export async function tryRenameOrLink(
   ledger: OwnershipLedger,
   file: number,
   target: FileLocation,
+  keepsSource: boolean,
 ): Promise<boolean> {
+  const [from, to] = [ledger.pathOf(file), fullPath(target)]
   try {
-    await renameWithoutOverwriting(ledger.pathOf(file), fullPath(target))
+    await (keepsSource ? link(await realpath(from), to) : renameWithoutOverwriting(from, to))
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'EXDEV') return false
-    throw error
-  }
-  recordNewLocation(ledger, file, target)
-  return true
-}
-
-/** Gives the torrent its own hard link to a file. Returns false if the file system cannot do that. */
-export async function tryHardLinkFile(
-  ledger: OwnershipLedger,
-  file: number,
-  target: FileLocation,
-): Promise<boolean> {
-  try {
-    await link(await realpath(ledger.pathOf(file)), fullPath(target))
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'EEXIST') throw error
+    const { code } = error as NodeJS.ErrnoException
+    if (keepsSource ? code === 'EEXIST' : code !== 'EXDEV') throw error
     return false
   }
   recordNewLocation(ledger, file, target)

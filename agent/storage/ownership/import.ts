@@ -94,21 +94,13 @@ export async function inspectImportedFiles(
     if (isTrusted) fileStats[file] = currentStat
     else bytesToHash += Number(currentStat.sizeBytes)
   }
-  const resumeData: ResumeData = {
-    have,
-    fileStats,
-    partial: new Map(),
-    skippedFiles: new Set(),
-    unverifiedFiles: new Set(),
-  }
-  const existingFileCount = states.filter(Boolean).length
   return {
     root,
     records: ledger.files,
-    resumeData,
+    resumeData: { have, fileStats, partial: new Map(), skippedFiles: new Set(), unverifiedFiles: new Set() },
     filesWithSuffix,
     missingPaths,
-    existingFileCount,
+    existingFileCount: states.filter(Boolean).length,
     bytesToHash,
   }
 }

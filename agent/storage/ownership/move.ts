@@ -5,6 +5,7 @@
 import { constants } from 'node:fs'
 import { access, stat, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
+import type { KeptFile } from '../../../lib/wire/agent/control.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { fsyncDirectory } from '../fs/atomic-write.ts'
 import {
@@ -32,8 +33,7 @@ import {
   copyFile,
   filesHaveSameBytes,
   recoverInterruptedTransfers,
-  renameOnSameFileSystem,
-  tryHardLinkFile,
+  tryRenameOrLink,
 } from '../guard/transfer.ts'
 import type { ResumeData } from '../io/resume.ts'
 import {
@@ -46,7 +46,6 @@ import { copyVerifiedPiecesToNewPath, dropConflictsFromResumeData } from './plac
 import {
   deletePaddingFiles,
   isConfirmedTorrentData,
-  type KeptFile,
   otherTorrentsByFile,
   passOwnershipToOtherTorrents,
 } from './release.ts'
@@ -63,7 +62,8 @@ type FileMoveStep = {
   readonly file: number
   readonly target: FileLocation
   readonly action: 'retarget' | 'reuse' | 'move' | 'duplicate' | 'detach'
-  readonly otherTorrentsUsingSource: readonly TorrentUsingFile[]
+  /** The other torrents that use the source. */
+  readonly users: readonly TorrentUsingFile[]
   /**
    * Set if the target already has the same bytes and no torrent needs the downloaded source, which is
    * deleted.
@@ -158,7 +158,7 @@ export async function renameTorrentFile(
     name,
     directory,
   )
-  return await relocateFiles(data, ledger.root, new Map([[file, path]]), async () => {})
+  return await relocateFiles(data, ledger.root, new Map([[file, path]]))
 }
 
 /**
@@ -183,14 +183,14 @@ export async function removeNameSuffixes(
     else targets.set(file, path)
     taken.add(path)
   }
-  await relocateFiles(data, ledger.root, targets, async () => {})
+  await relocateFiles(data, ledger.root, targets)
 }
 
 async function relocateFiles(
   data: TorrentFilesContext,
   root: string,
   targets: ReadonlyMap<number, string>,
-  onPlanned: () => Promise<void>,
+  onPlanned = async () => {},
   keepsPreexistingFiles = false,
 ): Promise<KeptFile[]> {
   const { ledger } = data
@@ -202,31 +202,50 @@ async function relocateFiles(
         ? { ...step, action: 'duplicate', reason: 'adopted' }
         : step,
   )
-  await throwIfTargetLacksSpace(ledger, inspection, steps, root)
+  const transfers = new Set(steps.filter(({ action }) => action === 'move' || action === 'duplicate'))
+  if (transfers.size > 0) await throwIfTargetLacksSpace(ledger, inspection, transfers, root)
   await onPlanned()
   ledger.setDownloadDir(root)
-  for (const { file, target, action } of steps)
-    if (action === 'move' || action === 'duplicate') ledger.updateFileRecord(file, { transfer: target })
+  for (const { file, target } of transfers) ledger.updateFileRecord(file, { transfer: target })
   await recordOwnershipInLedger(data, inspection)
   const saved = await dropConflictsFromResumeData(data, inspection)
   const fileStats = [...(saved?.fileStats ?? [])]
   const unverifiedFiles = new Set(saved?.unverifiedFiles)
-  const mover = new FileMover(data, inspection, steps)
+  const paths = new TorrentPathManager(ledger, data.disk.registry)
   const sources = [...ledger.files]
-  const leavesDirectory = steps.some(({ file, action }) => action === 'move' && sources[file]!.root !== root)
+  const kept: KeptFile[] = []
+  const totalBytes = steps.reduce(
+    (sum, { file }) => sum + Number(inspection.fileStats[file]?.sizeBytes ?? 0),
+    0,
+  )
+  let copiedBytes = 0
+  const onBytesCopied = (count: number): void => data.progress((copiedBytes += count), totalBytes)
   try {
     for (const step of steps) {
-      const { file, action } = step
+      let { file, action, reason } = step
       const known = stillHasResumeDataPieces(data, saved, inspection, file)
         ? inspection.fileStats[file]
         : fileStats[file]
       const isTrusted =
         action !== 'detach' && isFileStatUnchanged(known, await statRegularFile(ledger.pathOf(file)))
-      const copied = await mover.performStepReportIfCopied(step)
+      data.signal.throwIfAborted()
+      if (transfers.has(step)) {
+        await paths.createDirectories(step.target)
+        const copied = await transferFile(data, inspection, step, onBytesCopied)
+        if (copied && isFileComplete(data, inspection, file)) unverifiedFiles.add(file)
+      } else reason = await switchToTarget(data, inspection, paths, step)
+      if (reason) kept.push({ path: fullPath(sources[file]!), reason })
       if (isTrusted) fileStats[file] = await statRegularFile(ledger.pathOf(file))
-      if (copied && isFileComplete(data, inspection, file)) unverifiedFiles.add(file)
     }
-    await mover.syncAndRemoveEmptyDirs(leavesDirectory ? sources : null)
+    for (const directory of new Set(transfers.values().map(({ target }) => dirname(fullPath(target)))))
+      await fsyncDirectory(directory)
+    const moved = steps.filter(({ action }) => action === 'move').map(({ file }) => sources[file]!)
+    const vacated: FileLocation[] = moved.filter(({ role }) => role !== 'created')
+    const isAllGone = kept.length === 0 && moved.some((source) => source.root !== root)
+    await paths.removeEmptyDirectories(
+      vacated.concat(isAllGone ? await deletePaddingFiles(ledger, paths, sources) : []),
+      root,
+    )
   } finally {
     await recoverInterruptedTransfers(ledger)
     await ledger.writeSnapshotIfChanged()
@@ -237,7 +256,7 @@ async function relocateFiles(
         unverifiedFiles,
       })
   }
-  return mover.filesLeftAtSource
+  return kept
 }
 
 /**
@@ -320,7 +339,7 @@ async function planFileMoves(
       file,
       target,
       action: await actionFor(file, target),
-      otherTorrentsUsingSource: users.get(file) ?? [],
+      users: users.get(file) ?? [],
     }
     const reason = step.action === 'move' ? await reasonToKeepSource(data, paths, step) : null
     if (reason !== null) steps.push({ ...step, action: 'duplicate', reason })
@@ -340,10 +359,10 @@ async function planFileMoves(
 async function reasonToKeepSource(
   { ledger }: TorrentFilesContext,
   paths: TorrentPathManager,
-  { file, otherTorrentsUsingSource }: FileMoveStep,
+  { file, users }: FileMoveStep,
 ): Promise<KeptFile['reason'] | null> {
   const record = ledger.files[file]!
-  if (otherTorrentsUsingSource.length > 0) return 'shared'
+  if (users.length > 0) return 'shared'
   if ((await paths.pathContainsSymlink(record)) || !(await paths.isInAllowedDirectory(record)))
     return 'symlink'
   return (await isWritablePath(dirname(fullPath(record)))) ? null : 'readonly'
@@ -379,11 +398,9 @@ async function canDeleteDuplicateSource(
 async function throwIfTargetLacksSpace(
   ledger: OwnershipLedger,
   { fileStats }: FileInspectionResult,
-  steps: readonly FileMoveStep[],
+  transfers: Iterable<FileMoveStep>,
   root: string,
 ): Promise<void> {
-  const transfers = steps.filter(({ action }) => action === 'move' || action === 'duplicate')
-  if (transfers.length === 0) return
   await access(root, constants.W_OK)
   const { dev } = await stat(root, { bigint: true })
   let neededBytes = 0
@@ -412,124 +429,76 @@ function wasCreatedByTorrent({ ledger, file }: TorrentUsingFile, state: FileStat
   return record?.role === 'created' && matchesStoredFileId(state, record.id)
 }
 
-/** Carries out the planned steps of a move or rename, one file at a time. */
-class FileMover {
-  readonly filesLeftAtSource: KeptFile[] = []
-  private readonly filesContext: TorrentFilesContext
-  private readonly inspection: FileInspectionResult
-  private readonly pathManager: TorrentPathManager
-  private readonly movedAwayLocations: FileLocation[] = []
-  private readonly directoriesToSync = new Set<string>()
-  private readonly totalBytes: number
-  private copiedBytes = 0
-
-  constructor(data: TorrentFilesContext, inspection: FileInspectionResult, steps: readonly FileMoveStep[]) {
-    this.filesContext = data
-    this.inspection = inspection
-    this.pathManager = new TorrentPathManager(data.ledger, data.disk.registry)
-    this.totalBytes = steps.reduce(
-      (sum, { file }) => sum + Number(inspection.fileStats[file]?.sizeBytes ?? 0),
-      0,
-    )
-  }
-
-  /** Moves, links or copies one file as planned. Returns true if the file was copied in full. */
-  async performStepReportIfCopied(step: FileMoveStep): Promise<boolean> {
-    const { file, target, action } = step
-    const { ledger, signal } = this.filesContext
-    const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
-    signal.throwIfAborted()
-    if (action === 'move' || action === 'duplicate')
-      return await this.transferFileReportIfCopied(step, this.inspection.fileStats[file]!)
-    if (action === 'retarget') {
-      // If the user has already moved or linked the file to the target, record the directories that the agent
-      // created under their new paths too.
-      for (const parent of (await exists(fullPath(target))) ? parentDirectoriesOf(record.path) : [])
-        if (ledger.directories.has(join(record.root, parent)))
-          ledger.recordCreatedDirectory(join(target.root, parent))
-      ledger.updateFileRecord(file, target)
-    } else if (action === 'reuse') {
+/** Carries out a step that transfers no file. Returns why the source stays, if that must be reported. */
+async function switchToTarget(
+  data: TorrentFilesContext,
+  inspection: FileInspectionResult,
+  paths: TorrentPathManager,
+  { file, target, action, isSourceRedundant }: FileMoveStep,
+): Promise<FileMoveStep['reason']> {
+  const { ledger } = data
+  const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
+  if (action === 'retarget') {
+    // If the user has already moved or linked the file to the target, record the directories that the agent
+    // created under their new paths too.
+    for (const parent of (await exists(fullPath(target))) ? parentDirectoriesOf(record.path) : [])
+      if (ledger.directories.has(join(record.root, parent)))
+        ledger.recordCreatedDirectory(join(target.root, parent))
+    ledger.updateFileRecord(file, target)
+  } else if (action === 'reuse') {
+    ledger.updateFileRecord(file, {
+      ...target,
+      role: record.role === 'published' ? 'published' : 'adopted',
+    })
+    if (isSourceRedundant && isFileStatUnchanged(inspection.fileStats[file]!, await statRegularFile(path))) {
       ledger.updateFileRecord(file, {
-        ...target,
-        role: record.role === 'published' ? 'published' : 'adopted',
+        role: 'created',
+        id: (await statRegularFile(fullPath(target)))?.fileId,
       })
-      if (
-        step.isSourceRedundant &&
-        isFileStatUnchanged(this.inspection.fileStats[file]!, await statRegularFile(path))
-      ) {
-        ledger.updateFileRecord(file, {
-          role: 'created',
-          id: (await statRegularFile(fullPath(target)))?.fileId,
-        })
-        await ledger.writeAndFsyncChanges()
-        await unlink(path)
-      } else this.filesLeftAtSource.push({ path, reason: 'duplicate' })
-    } else {
-      ledger.updateFileRecord(file, { role: 'none' })
-      await copyVerifiedPiecesToNewPath(
-        this.filesContext,
-        this.inspection,
-        file,
-        await this.pathManager.reserveUnusedPath(file, target),
-      )
-      this.filesLeftAtSource.push({ path, reason: 'modified' })
-    }
-    return false
+      await ledger.writeAndFsyncChanges()
+      await unlink(path)
+    } else return 'duplicate'
+  } else {
+    ledger.updateFileRecord(file, { role: 'none' })
+    await copyVerifiedPiecesToNewPath(data, inspection, file, await paths.reserveUnusedPath(file, target))
+    return 'modified'
   }
+}
 
-  /**
-   * Syncs the target directories to disk and removes the directories that the move has emptied. `sources`
-   * has the old location of each file, or is null if the torrent stays in its directory.
-   */
-  async syncAndRemoveEmptyDirs(sources: readonly FileLocation[] | null): Promise<void> {
-    const { ledger } = this.filesContext
-    for (const directory of this.directoriesToSync) await fsyncDirectory(directory)
-    const padding =
-      sources && this.filesLeftAtSource.length === 0
-        ? await deletePaddingFiles(ledger, this.pathManager, sources)
-        : []
-    await this.pathManager.removeEmptyDirectories(this.movedAwayLocations.concat(padding), ledger.root)
+/** Moves, links or copies one file as planned. Returns true if the file was copied. */
+async function transferFile(
+  data: TorrentFilesContext,
+  inspection: FileInspectionResult,
+  { file, target, action, users }: FileMoveStep,
+  onBytesCopied: (count: number) => void,
+): Promise<boolean> {
+  const { ledger } = data
+  const state = inspection.fileStats[file]!
+  const record = ledger.files[file]!
+  await ledger.writePendingChanges()
+  // The source file stays for other torrents. Make them its owners before this torrent moves on, because
+  // after a crash it may no longer know the source's path.
+  if (action === 'duplicate' && record.role === 'created') {
+    passOwnershipToOtherTorrents(ledger, fullPath(record), state, users)
+    for (const user of users) await user.ledger.writePendingChanges()
   }
-
-  private async transferFileReportIfCopied(
-    { file, target, action, otherTorrentsUsingSource, reason }: FileMoveStep,
-    state: FileState,
-  ): Promise<boolean> {
-    const { ledger, signal, progress } = this.filesContext
-    const record = ledger.files[file]!
-    await this.pathManager.createDirectories(target)
+  // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
+  const mayLink = isFileComplete(data, inspection, file)
+  // A link to, or copy of, a file that another torrent downloaded also counts as created by the agent. That
+  // role is stored together with the transfer, so that a crash cannot lose it.
+  const isInherited = record.role === 'adopted' && users.some((user) => wasCreatedByTorrent(user, state))
+  if (isInherited) {
+    ledger.updateFileRecord(file, { inherited: true, ...(mayLink && { role: 'created' }) })
     await ledger.writePendingChanges()
-    // The source file stays for other torrents. Make them its owners before this torrent moves on, because
-    // after a crash it may no longer know the source's path.
-    if (action === 'duplicate' && record.role === 'created') {
-      passOwnershipToOtherTorrents(ledger, fullPath(record), state, otherTorrentsUsingSource)
-      for (const user of otherTorrentsUsingSource) await user.ledger.writePendingChanges()
-    }
-    this.directoriesToSync.add(dirname(fullPath(target)))
-    // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
-    const mayLink = isFileComplete(this.filesContext, this.inspection, file)
-    // A link to, or copy of, a file that another torrent downloaded also counts as created by the agent. That
-    // role is stored together with the transfer, so that a crash cannot lose it.
-    const isInherited =
-      record.role === 'adopted' && otherTorrentsUsingSource.some((user) => wasCreatedByTorrent(user, state))
-    if (isInherited) {
-      ledger.updateFileRecord(file, { inherited: true, ...(mayLink && { role: 'created' }) })
-      await ledger.writePendingChanges()
-    }
-    const done =
-      action === 'move'
-        ? await renameOnSameFileSystem(ledger, file, target)
-        : mayLink && (await tryHardLinkFile(ledger, file, target))
-    const onBytesCopied = (count: number): void => progress((this.copiedBytes += count), this.totalBytes)
-    if (!done)
-      await copyFile(ledger, file, target, {
-        role: isInherited ? 'created' : record.role,
-        deleteSource: action === 'move',
-        signal,
-        onBytesCopied,
-      })
-    if (action === 'duplicate') this.filesLeftAtSource.push({ path: fullPath(record), reason: reason! })
-    else if (record.role !== 'created') this.movedAwayLocations.push(record)
-    return !done
   }
+  const done =
+    (action === 'move' || mayLink) && (await tryRenameOrLink(ledger, file, target, action !== 'move'))
+  if (!done)
+    await copyFile(ledger, file, target, {
+      role: isInherited ? 'created' : record.role,
+      deleteSource: action === 'move',
+      signal: data.signal,
+      onBytesCopied,
+    })
+  return !done
 }

@@ -1,14 +1,11 @@
 // What a torrent may do with a file when it gives the file up, by a move or by `remove --data`.
 
 import { readFile, unlink } from 'node:fs/promises'
-import type { KeptFile } from '../../../lib/wire/agent/control.ts'
 import { type FileState, statRegularFile } from '../fs/file-state.ts'
 import { type FileLocation, fullPath, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import type { TorrentPathManager } from '../guard/paths.ts'
 import type { TorrentUsingFile } from '../guard/registry.ts'
 import type { FileInspectionResult, TorrentFilesContext } from './inspect.ts'
-
-export type { KeptFile }
 
 /**
  * True if the file is known to be the torrent's data. A preexisting file without any verified piece may be an

@@ -2,6 +2,7 @@
 
 import { realpath } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import type { KeptFile } from '../../../lib/wire/agent/control.ts'
 import { directoryIdOf, type FileState, leadsThroughLink } from '../fs/file-state.ts'
 import { type FileLocation, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
@@ -9,12 +10,7 @@ import { firstPathComponent, type TorrentUsingFile } from '../guard/registry.ts'
 import { recoverInterruptedTransfers } from '../guard/transfer.ts'
 import { type FileInspectionResult, inspectTorrentFiles, type TorrentFilesContext } from './inspect.ts'
 import { type PrepareFilesOptions, preferredFilePaths } from './place.ts'
-import {
-  deletePaddingFiles,
-  type KeptFile,
-  otherTorrentsByFile,
-  passOwnershipToOtherTorrents,
-} from './release.ts'
+import { deletePaddingFiles, otherTorrentsByFile, passOwnershipToOtherTorrents } from './release.ts'
 
 export type FileDeletionResult = {
   readonly deleted: number
