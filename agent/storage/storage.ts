@@ -140,8 +140,10 @@ export class TorrentStore implements MemoryConsumer {
       hasPiece: (piece: number) => this.hasPiece(piece),
       wasHashedByThisProcess: (piece: number) => hasBit(this.hashedSinceOpen, piece),
       rehashCompletedFiles: disk.rehashCompletedFiles,
-      onHashFailure: (piece: number) =>
-        this.markPieceLost(piece, 'the data read back differs from the data written'),
+      onHashFailure: (piece: number) => {
+        fileSet.fileGuard.corruptPieces.add(piece)
+        this.markPieceLost(piece, 'the data read back differs from the data written')
+      },
       onFileChanged: events.onFileChanged,
       onAllFilesChecked: () => {
         this.scheduleResumeDataSave(SAVE_DELAY_AFTER_COMPLETION_MS)

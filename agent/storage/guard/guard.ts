@@ -58,6 +58,8 @@ export class FileGuard {
   onFileNameConflict: (from: string, to: string) => void = () => {}
   /** The adopted files in which a piece that is not verified yet has some of its bytes. */
   readonly filesWithPartialPieces = new Set<number>()
+  /** The pieces that were corrupt when they were read back, whatever another torrent believes. */
+  readonly corruptPieces = new Set<number>()
   private readonly registry: LedgerRegistry
   private readonly fileHandles: FileHandleCache
   private readonly rootId: string
@@ -249,7 +251,7 @@ export class FileGuard {
    */
   private isPieceVerifiedByOtherTorrent(file: number, piece: number | undefined): boolean {
     const { writes, files } = this.ledger
-    if (piece === undefined) return false
+    if (piece === undefined || this.corruptPieces.has(piece)) return false
     return writes.ledgersSharingFiles
       .values()
       .some(

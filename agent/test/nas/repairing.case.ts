@@ -6,7 +6,13 @@ import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { formatProgressLine } from '../../commands/format.ts'
-import { copyWithUserEdit, Fixture, fileContentsByPath, singleFileTorrent } from '../ownership.case.ts'
+import {
+  copyWithUserEdit,
+  Fixture,
+  fileContentsByPath,
+  makeCrossSeedTorrent,
+  singleFileTorrent,
+} from '../ownership.case.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from '../seeder.case.ts'
 import { changeVisibly, replaceWithCopy, type Start } from './helpers.case.ts'
 
@@ -156,6 +162,19 @@ export function testConflicts(start: Start): void {
       assert.ok((await f.runAndWaitForCheck('verify', torrent)).hasConflict)
       await f.resolveConflict(torrent, 'overwrite')
     }
+  })
+
+  test('a repair ends although a paused torrent that shares the file has not seen the edit', async (t) => {
+    const [f, torrent] = [await start(t), singleFileTorrent()]
+    const both = [makeCrossSeedTorrent(torrent), torrent]
+    for (const one of both) await f.addAndCheck(one)
+    for (const one of both) await f.fetchFromSeeder(one, 2)
+    for (const one of both) await f.runAndWaitForCheck('pause', one)
+    f.writeFiles({ 'film.mkv': copyWithUserEdit(torrent.data.subarray(0, PIECE_BYTES)) })
+    await f.runAndWaitForCheck('resume', torrent)
+    await f.resolveConflict(torrent, 'overwrite')
+    await f.fetchFromSeeder(torrent)
+    f.assertExactFiles(fileContentsByPath(torrent))
   })
 
   test('a repair never writes to a hard link of a published file', async (t) => {
