@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import {
+  appendFileSync,
   chmodSync,
   copyFileSync,
   existsSync,
@@ -74,6 +75,27 @@ test('resumes an interrupted move and does not overwrite an unrelated file', asy
 
 const SHM_DIR = '/dev/shm'
 const hasSecondFileSystem = existsSync(SHM_DIR) && statSync(SHM_DIR).dev !== statSync(tmpdir()).dev
+
+test('a download with a half-written piece stays a download after a crash during its move to another file system', {
+  skip: !hasSecondFileSystem && 'shm: needs /dev/shm as a second file system',
+}, async (t) => {
+  const [paths, downloadDir] = [newStoragePaths(), mkdtempSync(join(SHM_DIR, 'skep-move-'))]
+  const crashed = await openTestStore(paths)
+  t.after(() => closeTestStore(crashed).then(() => rmSync(downloadDir, { recursive: true })))
+  await downloadPieces(crashed, [0])
+  const path = join(paths.downloadDir, 'torrent/in/0')
+  appendFileSync(path, TORRENT_DATA.subarray(PIECE_BYTES, 1.5 * PIECE_BYTES))
+  execFileSync('touch', ['-d', '@1797985098.727362693', path])
+  await closeTestStore(await openTestStore(paths))
+  // The second crash comes before the resume data has the metadata of the copy.
+  await withClosedTorrentFiles(paths, (data) =>
+    moveFiles({ ...data, saveResumeData: async () => {} }, downloadDir, async () => {}),
+  )
+  await withClosedTorrentFiles(paths, (data) =>
+    deleteFiles(data, downloadDir, { includePreexistingFiles: false }),
+  )
+  assert.deepEqual(readdirSync(downloadDir), [])
+})
 
 test('copies files to another file system and resumes a move interrupted before the source was deleted', {
   skip: !hasSecondFileSystem && 'shm: needs /dev/shm as a second file system',

@@ -90,9 +90,12 @@ export type KnownStat = FileStatSnapshot | null | undefined
 export const hasSameSize = (before: KnownStat, now: KnownStat): boolean =>
   !!before && before.sizeBytes === now?.sizeBytes
 
-/** True if the size and mtime are equal. Both survive a remount, unlike device and inode numbers. */
+/**
+ * True if the size and mtime are equal. Both survive a remount, unlike device and inode numbers. The mtime is
+ * compared in microseconds, because Node.js cannot give a copy a more exact one.
+ */
 export const hasSameSizeAndMtime = (before: KnownStat, now: KnownStat): boolean =>
-  hasSameSize(before, now) && before!.mtimeNs === now!.mtimeNs
+  hasSameSize(before, now) && before!.mtimeNs / 1000n === now!.mtimeNs / 1000n
 
 /**
  * True if size, mtime, inode and ctime are unchanged, so that the file need not be hashed again. A ctime

@@ -157,6 +157,9 @@ export function testConflicts(start: Start): void {
   test('a repair does not cover an edit that is made after it', async (t) => {
     const [f, torrent] = [await start(t), singleFileTorrent()]
     await f.addAndDownload(torrent)
+    // Without its peer, the agent does not finish the first repair.
+    await f.waitForState(torrent, ({ peers }) => peers === 0)
+    await f.restartAgent()
     for (const offset of [100, PIECE_BYTES]) {
       f.writeFiles({ 'film.mkv': copyWithUserEdit(torrent.data, offset) })
       assert.ok((await f.runAndWaitForCheck('verify', torrent)).hasConflict)
