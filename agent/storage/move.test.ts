@@ -21,6 +21,7 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { test } from 'node:test'
 import { recoverInterruptedTransfers } from './guard/transfer.ts'
+import { SharedDiskResources } from './io/disk.ts'
 import { moveFiles, renameTorrentFile } from './ownership/move.ts'
 import { deleteFiles } from './ownership/remove.ts'
 import {
@@ -95,6 +96,19 @@ test('a download with a half-written piece stays a download after a crash during
     deleteFiles(data, downloadDir, { includePreexistingFiles: false }),
   )
   assert.deepEqual(readdirSync(downloadDir), [])
+})
+
+test("a move's copy of the good pieces of a file stays a download when its neighbor is deleted", async () => {
+  const paths = newStoragePaths()
+  await downloadAllPiecesAndClose({ ...paths, resumeDataPath: `${paths.resumeDataPath}-of-other-client` })
+  writeFileSync(join(paths.downloadDir, 'torrent/in/1'), 'edit', { flag: 'r+' })
+  const disk = new SharedDiskResources()
+  await assert.rejects(openTestStore(paths, {}, disk), /files differ/).finally(() => disk.close())
+  const folder = `${paths.downloadDir}-new`
+  await withClosedTorrentFiles(paths, (data) => moveFiles(data, folder, async () => {}))
+  rmSync(join(folder, 'torrent/in/2'))
+  await withClosedTorrentFiles(paths, (data) => deleteFiles(data, folder, { includePreexistingFiles: false }))
+  assert.deepEqual(readdirSync(join(folder, 'torrent/in')), ['0'])
 })
 
 test('copies files to another file system and resumes a move interrupted before the source was deleted', {

@@ -87,6 +87,8 @@ export async function directoryIdOf(path: string): Promise<string | null> {
 /** A file's metadata, if the file exists and the metadata is known. */
 export type KnownStat = FileStatSnapshot | null | undefined
 
+export const sizeAndMtimeOf = (stat: KnownStat): string => `${stat?.sizeBytes}:${stat?.mtimeNs}`
+
 export const hasSameSize = (before: KnownStat, now: KnownStat): boolean =>
   !!before && before.sizeBytes === now?.sizeBytes
 

@@ -77,6 +77,8 @@ const StoredFileRecord = v.object({
   mayWriteLinks: v.optional(v.boolean()),
   /** For a symbolic link: the path of its target, if the agent downloaded that for another torrent. */
   ownedTarget: v.optional(v.string()),
+  /** `SIZE:MTIME` of a numbered or partial copy when the agent made it. The resume data may lack the copy. */
+  copyStamp: v.optional(v.string()),
   transfer: v.optional(PendingFileTransfer),
 })
 

@@ -8,10 +8,10 @@ import { fsyncDirectory } from '../fs/atomic-write.ts'
 import {
   errnoError,
   type FileState,
-  type FileStatSnapshot,
   fileStateFromStats,
   matchesStoredFileId,
   sameInode,
+  sizeAndMtimeOf,
   statRegularFile,
 } from '../fs/file-state.ts'
 import {
@@ -70,11 +70,18 @@ export async function copyFile(
   ledger.updateFileRecord(file, { transfer })
   await ledger.writePendingChanges()
   try {
-    const { before, id } = await writeCopy(source, temporary, options)
+    const { before, made } = await writeCopy(source, temporary, options)
     if (sizeAndMtimeOf(await statRegularFile(source)) !== sizeAndMtimeOf(before))
       throw errnoError('EBUSY', `cannot copy ${source}: another program changed it during the copy`)
-    const copy = { id, role: options.role, source: options.deleteSource ? sizeAndMtimeOf(before) : undefined }
-    ledger.updateFileRecord(file, { transfer: { ...transfer, copy } })
+    const copy = {
+      id: made.fileId,
+      role: options.role,
+      source: options.deleteSource ? sizeAndMtimeOf(before) : undefined,
+    }
+    ledger.updateFileRecord(file, {
+      transfer: { ...transfer, copy },
+      copyStamp: options.ranges && sizeAndMtimeOf(made),
+    })
     await ledger.writeAndFsyncChanges()
     await renameWithoutOverwriting(temporary, fullPath(target))
   } catch (error) {
@@ -146,8 +153,6 @@ function recordNewLocation(ledger: OwnershipLedger, file: number, { root, path }
   ledger.updateFileRecord(file, { root, path, transfer: undefined })
 }
 
-const sizeAndMtimeOf = (stamp: FileStatSnapshot | null): string => `${stamp?.sizeBytes}:${stamp?.mtimeNs}`
-
 /** Returns the temporary path for a copy. Its name starts with `.skep-` and has a bounded length. */
 const temporaryCopyPath = (ledger: OwnershipLedger, file: number, target: FileLocation): string =>
   join(dirname(fullPath(target)), `.skep-${basename(ledger.pathOf(ledger.partsFileIndex))}-${file}.part`)
@@ -165,14 +170,8 @@ export async function renameWithoutOverwriting(from: string, to: string): Promis
   }
 }
 
-/**
- * Copies a file and syncs the copy. Returns the source's metadata from before, and the copy's `INODE:BTIME`.
- */
-async function writeCopy(
-  from: string,
-  to: string,
-  options: CopyOptions,
-): Promise<{ before: FileStatSnapshot; id: string }> {
+/** Copies a file and syncs the copy. Returns the source's metadata from before, and the copy's. */
+async function writeCopy(from: string, to: string, options: CopyOptions) {
   await using source = await open(from, constants.O_RDONLY | (constants.O_NONBLOCK ?? 0))
   const before = fileStateFromStats(await source.stat({ bigint: true }))
   await rm(to, { force: true })
@@ -188,7 +187,7 @@ async function writeCopy(
     await copy.utimes(seconds, seconds)
   }
   await copy.sync()
-  return { before, id: fileStateFromStats(await copy.stat({ bigint: true })).fileId }
+  return { before, made: fileStateFromStats(await copy.stat({ bigint: true })) }
 }
 
 /** Copies a byte range. Chunks that are all zeros are not written, so a sparse file stays sparse. */

@@ -8,6 +8,7 @@ import {
   isFileStatUnchanged,
   type KnownStat,
   matchesStoredFileId,
+  sizeAndMtimeOf,
 } from '../fs/file-state.ts'
 import { type FileRecord, isWritableRole, type OwnershipRole } from '../guard/ledger.ts'
 
@@ -101,7 +102,8 @@ function holdsOnlyOwnWrites(facts: FileOwnershipFacts, isCopy: boolean): boolean
   // An imported file may have been edited before the import, by a program that kept its size and mtime.
   if (record.inherited && evidence.verifiedPieceLoss === 'proven' && !mayOverwriteExisting) return false
   if (isFileStatUnchanged(statInResumeData, currentStat)) return true
-  const untouched = hasSameSizeAndMtime(statInResumeData, currentStat)
+  const untouched =
+    hasSameSizeAndMtime(statInResumeData, currentStat) || record.copyStamp === sizeAndMtimeOf(currentStat)
   if (!untouched && isCopy && !evidence.hasVerifiedPiece) return false
   if (!untouched && (isCopy || !record.dirty || evidence.wasCompleteInResumeData))
     return (
