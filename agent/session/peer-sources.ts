@@ -116,7 +116,9 @@ export class ActiveDiscovery {
     const { trackerClient, dht, lsd, lanTrackerDiscovery } = context
     this.context = context
     this.owner = owner
-    this.swarms = infoHashes.map((infoHash) => infoHash.toHex())
+    const { infoHash } = owner.record
+    // The record's string is shared instead of copied.
+    this.swarms = infoHashes.map((bytes) => (bytes.toHex() === infoHash ? infoHash : bytes.toHex()))
     this.private = owner.isPrivate
     this.recordAtStart = owner.record
     this.announcer = trackerClient.addTorrent(this)

@@ -53,8 +53,6 @@ const HTTP_AGENT_OPTIONS = {
 const UNRESPONSIVE_AFTER_MS = 1000
 /** Maximum interval between checks of whether a torrent has an announce due, in milliseconds. */
 const MAX_TICK_INTERVAL_MS = 60_000
-/** A seed's schedule does not depend on its peers, so it needs no checks between announces. */
-const MAX_SEED_TICK_INTERVAL_MS = 86_400_000
 
 export type TrackerClientOptions = {
   readonly addressPolicy: AddressPolicy
@@ -143,6 +141,7 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     pacer: new AnnouncePacer(clock),
     stoppingSessions: new StoppingSessions(),
     torrents,
+    schedule: new Map(),
     exiting: exiting.promise,
     changeCounts: { port: 0, interface: 0 },
     isSameTracker(a, b) {
@@ -193,9 +192,13 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   }
 }
 
+/** The announcers that are due at each time of `performance.now()`. */
+type AnnounceSchedule = Map<number, Set<TorrentAnnouncer>>
+
 type AnnouncerContext = AnnounceContext &
   SharedTrackerInfo & {
     readonly torrents: Set<TorrentAnnouncer>
+    readonly schedule: AnnounceSchedule
     /** Resolves at shutdown, from when `stopped` waits only briefly for earlier announces. */
     readonly exiting: Promise<void>
     readonly changeCounts: Record<NetworkChange, number>
@@ -219,7 +222,8 @@ export class TorrentAnnouncer {
   private readonly options: TorrentAnnounceOptions
   /** The torrent's own tiers and the additional ones. The two lists are announced to independently. */
   private readonly ownAndExtraTiers: readonly TrackerTiers[]
-  private tickTimer: NodeJS.Timeout | undefined
+  /** This announcer's entry in the schedule. */
+  private dueTogether: Set<TorrentAnnouncer> | undefined
   /**
    * In the phase `leaving`, the `stopped` announces are being sent. In `superseded` they still are, but the
    * torrent has already been started again.
@@ -273,7 +277,7 @@ export class TorrentAnnouncer {
 
   /** Sends `stopped` to each tracker that may know this peer, and delays a restart's announces until then. */
   private async sendStoppedToAllTrackers(): Promise<void> {
-    clearTimeout(this.tickTimer)
+    this.dueTogether?.delete(this)
     this.phase = 'leaving'
     // Read the statistics now, because the caller may discard the torrent's state once `stop` returns.
     const stats = this.options.stats()
@@ -426,15 +430,29 @@ export class TorrentAnnouncer {
           stats.left > 0 ? 'leecher' : 'seeder',
           () => (this.phase === 'running' ? this.runAnnounce(tiers, announce) : null),
         )
-    // Clear the timer only now, because sending an announce above may have re-entered `tick` and set one.
-    clearTimeout(this.tickTimer)
-    const nextMs = Math.min(...this.ownAndExtraTiers.map((tiers) => tiers.nextWakeupAtMs(nowMs, stats)))
-    // Align idle checks to whole seconds, so that 1,000 torrents wake the process at most once per second.
-    const idleCheckMs = (stats.left > 0 ? MAX_TICK_INTERVAL_MS : MAX_SEED_TICK_INTERVAL_MS) - (nowMs % 1000)
-    const delayMs = Math.max(1, Math.min(idleCheckMs, nextMs - nowMs))
-    // Node keeps a list for each distinct delay, so long delays are rounded.
-    const stepMs = delayMs > MAX_TICK_INTERVAL_MS ? 1000 : 1
-    this.tickTimer = setTimeout(this.tick.bind(this), Math.ceil(delayMs / stepMs) * stepMs)
+    // Leave the schedule only now, because sending an announce above may have re-entered `tick`.
+    this.dueTogether?.delete(this)
+    const nextMs = Math.min(
+      // A seed's schedule does not depend on its peers, so it needs no checks between announces.
+      stats.left > 0 ? nowMs + MAX_TICK_INTERVAL_MS : Infinity,
+      ...this.ownAndExtraTiers.map((tiers) => tiers.nextWakeupAtMs(nowMs, stats)),
+    )
+    if (nextMs === Infinity) return
+    // Distant times are rounded to whole seconds, so that the torrents of a library share few timers.
+    const stepMs = nextMs < nowMs + MAX_TICK_INTERVAL_MS ? 1 : 1000
+    const atMs = Math.ceil(nextMs / stepMs) * stepMs
+    const { schedule } = this.context
+    this.dueTogether = schedule.getOrInsertComputed(atMs, () => {
+      setTimeout(TorrentAnnouncer.tickAll, Math.max(1, atMs - nowMs), schedule, atMs).unref()
+      return new Set()
+    })
+    this.dueTogether.add(this)
+  }
+
+  private static tickAll(schedule: AnnounceSchedule, atMs: number): void {
+    const due = schedule.get(atMs)!
+    schedule.delete(atMs)
+    for (const announcer of due) announcer.tick()
   }
 
   /** Resolves with true if the announce has succeeded. */
