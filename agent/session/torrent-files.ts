@@ -77,7 +77,7 @@ export class TorrentFiles {
     this.owner = owner
     this.outline = outline
     this.context = context
-    this.ledger = new OwnershipLedger(this, context.recordStore.pathOf(owner.record.infoHash, 'files'))
+    this.ledger = new OwnershipLedger(this)
     this.disk.registry.ledgers.add(this.ledger)
   }
 
@@ -106,6 +106,10 @@ export class TorrentFiles {
 
   private get disk() {
     return this.context.peerManager.disk
+  }
+
+  get ledgerPath(): string {
+    return this.context.recordStore.pathOf(this.owner.record.infoHash, 'files')
   }
 
   private get resumeDataPath(): string {

@@ -65,7 +65,7 @@ test('verifies a piece without its padding, also if its blocks were received bef
   const folder = createTempDir()
   const options = {
     resumeDataPath: join(createTempDir(), 'resume'),
-    ledger: new OwnershipLedger(contents, null),
+    ledger: new OwnershipLedger(contents),
   }
   const disk = new SharedDiskResources({ bufferMemoryBytes: 1024 * KIB })
   const events = recordStoreEvents()

@@ -64,7 +64,7 @@ export async function loadTorrentFilesContext(
   disk: SharedDiskResources,
   options: TorrentFilesOptions,
 ): Promise<TorrentFilesContext> {
-  const { resumeDataPath, ledger = new OwnershipLedger(contents, null) } = options
+  const { resumeDataPath, ledger = new OwnershipLedger(contents) } = options
   const path = resumeDataPath && (ledger.hasFinalPaths ? resumeDataPath : leftoverPathOf(resumeDataPath))
   const saved = path ? await loadResumeData(contents, path) : null
   return {

@@ -166,7 +166,7 @@ async function hashAllPieces(
   const dataFiles = [...files.keys()].filter((file) => !files[file]!.padding)
   const names = new Map(dataFiles.map((file, i) => [file, sourcePaths[i]!]))
   const fileHandles = new FileHandleCache(MAX_OPEN_FILES)
-  const ledger = new OwnershipLedger(layout.contents, null)
+  const ledger = new OwnershipLedger(layout.contents)
   ledger.files = files.map((_, file) => ({
     root: dirname(path),
     path: names.get(file) ?? '',

@@ -129,7 +129,11 @@ export type ContentsOutline = Pick<Contents, 'private' | 'lengthBytes'> & {
 }
 
 /** Reading `contents` may load the .torrent file, so code that visits all torrents must use `outline`. */
-export type ContentsSource = { readonly outline: ContentsOutline; readonly contents: Contents }
+type LedgerOwner = {
+  readonly outline: ContentsOutline
+  readonly contents: Contents
+  readonly ledgerPath: string | null
+}
 
 const NO_WRITE = Promise.resolve()
 
@@ -154,10 +158,10 @@ export class OwnershipLedger {
   wasInterrupted = false
   /** The verified pieces since the torrent was last opened, high bit first. Kept in memory only. */
   verifiedBitfield: Uint8Array | null = null
-  private readonly source: ContentsSource
+  private readonly owner: LedgerOwner
   private createdDirectories: Set<string> | undefined
   private writeHistory: WriteHistory | undefined
-  private path: string | null
+  private isDeleted = false
   private unwrittenChanges: object[] = []
   /**
    * True if the ledger file must be rewritten rather than appended to, for example because it is missing or
@@ -168,18 +172,21 @@ export class OwnershipLedger {
   private lastQueuedWrite = NO_WRITE
   private syncTimer: NodeJS.Timeout | null = null
 
-  /** With a null `path`, the ledger is kept in memory only. */
-  constructor(source: Contents | ContentsSource, path: string | null) {
-    this.source = 'outline' in source ? source : { outline: source, contents: source }
-    this.path = path
+  /** Without a path, the ledger is kept in memory only. */
+  constructor(owner: Contents | LedgerOwner, ledgerPath: string | null = null) {
+    this.owner = 'outline' in owner ? owner : { outline: owner, contents: owner, ledgerPath }
+  }
+
+  private get path(): string | null {
+    return this.isDeleted ? null : this.owner.ledgerPath
   }
 
   get contents(): Contents {
-    return this.source.contents
+    return this.owner.contents
   }
 
   get outline(): ContentsOutline {
-    return this.source.outline
+    return this.owner.outline
   }
 
   /** Absolute paths of the directories that the agent created. */
@@ -299,7 +306,7 @@ export class OwnershipLedger {
   /** Deletes the stored ledger. Later changes are not stored. */
   async delete(): Promise<void> {
     const { path } = this
-    this.path = null
+    this.isDeleted = true
     await this.lastQueuedWrite
     if (path !== null) await rm(path, { force: true })
   }

@@ -28,7 +28,7 @@ async function openStoresInOneDirectory(t: TestContext, torrents: readonly Conte
   mkdirSync(root)
   const opened = []
   for (const [i, contents] of torrents.entries()) {
-    const [ledger, events] = [new OwnershipLedger(contents, null), recordStoreEvents()]
+    const [ledger, events] = [new OwnershipLedger(contents), recordStoreEvents()]
     disk.registry.ledgers.add(ledger)
     const options = { ledger, resumeDataPath: join(top, `state-${i}`) }
     const open = async () => {

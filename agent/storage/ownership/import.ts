@@ -47,7 +47,7 @@ export async function inspectImportedFiles(
   const layout = new FileLayout(contents)
   const isComplete = (file: number): boolean => layout.hasAllPiecesOfFile(file, saved.have)
   const { paths, states, filesWithSuffix } = await locateFiles(contents, saved, isComplete)
-  const ledger = new OwnershipLedger(contents, null)
+  const ledger = new OwnershipLedger(contents)
   ledger.setTentativePaths(root, paths, 'none')
   const incomplete = states.flatMap((state, file) =>
     state === null || isComplete(file) ? [] : [[file, state] as const],
