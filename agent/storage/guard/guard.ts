@@ -58,7 +58,7 @@ export class FileGuard {
   onFileNameConflict: (from: string, to: string) => void = () => {}
   /** The adopted files in which a piece that is not verified yet has some of its bytes. */
   readonly filesWithPartialPieces = new Set<number>()
-  /** The pieces that were corrupt when they were read back, whatever another torrent believes. */
+  /** The pieces that were corrupt when they were read back, even if another torrent has verified them. */
   readonly corruptPieces = new Set<number>()
   private readonly registry: LedgerRegistry
   private readonly fileHandles: FileHandleCache

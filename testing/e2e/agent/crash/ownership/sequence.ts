@@ -95,8 +95,8 @@ export class Sequence {
   private disturbed = false
   /** Downloaded files may legitimately remain after every torrent is removed with its data. */
   private mayLeaveFiles = false
-  /** The contents of the files that may share a piece with a file that the user has edited. */
-  private readonly neighborsOfEdits: Buffer[] = []
+  /** The contents of the downloads that the agent may be unable to prove its own after a crash. */
+  private readonly suspects: Buffer[] = []
   /** The contents of the downloads that the user has deleted or replaced. */
   private readonly lostDownloads: Buffer[] = []
   /** The user edited a file of a running agent, which may read from it until its next scan. */
@@ -194,7 +194,7 @@ export class Sequence {
   /** After a crash, the agent cannot tell which file of a failing piece was edited, so it keeps them all. */
   private isSuspect(path: string): boolean {
     const data = fs.readFileSync(path)
-    return this.trace.includes('(SIGKILL)') && this.neighborsOfEdits.some((other) => other.equals(data))
+    return this.trace.includes('(SIGKILL)') && this.suspects.some((other) => other.equals(data))
   }
 
   private request<C extends Parameters<Host['request']>[1]>(command: C) {
@@ -524,7 +524,13 @@ export class Sequence {
     // Like an edit, a new mtime hides whether the agent or the user wrote last.
     if (kind === 'touch')
       return this.isStable(file) ? fs.utimesSync(file, 1, random.between(2, 1e9)) : undefined
-    if (kind === 'rsync -a') return this.isStable(file) ? user.copyInPlace(file) : undefined
+    if (kind === 'rsync -a') {
+      if (!this.isStable(file)) return
+      // A crash can lose that a download was complete. Its copy then looks like the user's own.
+      if (this.context.host.down && this.trace.includes('(SIGKILL)'))
+        this.suspects.push(fs.readFileSync(file))
+      return user.copyInPlace(file)
+    }
     if (user.at(file) === undefined) this.lostDownloads.push(fs.readFileSync(file))
     const data =
       random.chance(0.5) && this.isStable(file) ? fs.readFileSync(file) : Buffer.from(random.bytes(1000))
@@ -542,7 +548,7 @@ export class Sequence {
     for (const torrent of this.torrents) {
       const contents = this.known(torrent)?.files.map(({ data }) => data) ?? []
       if (contents.some(({ length }) => length === size))
-        this.neighborsOfEdits.push(...contents.filter(({ length }) => length !== size))
+        this.suspects.push(...contents.filter(({ length }) => length !== size))
     }
   }
 
