@@ -3,10 +3,10 @@
 
 import { readFile } from 'node:fs/promises'
 import type { Contents } from '../../lib/wire/bittorrent/contents.ts'
-import { bitfieldByteLength } from '../torrent/state/bitfield.ts'
+import { bitfieldByteLength, countSetBits } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
 import { replaceFileAtomically } from './fs/atomic-write.ts'
-import { isFileStatUnchanged } from './fs/file-state.ts'
+import { isFileStatUnchanged, statRegularFiles } from './fs/file-state.ts'
 import { FileLayout } from './fs/layout.ts'
 import { isWritableRole, OwnershipLedger } from './guard/ledger.ts'
 import { createPieceVerifier } from './io/digest.ts'
@@ -19,6 +19,9 @@ import {
   type PrepareFilesOptions,
 } from './ownership/place.ts'
 import { type StoreEvents, TorrentStore } from './storage.ts'
+
+const MAX_FILES_INSPECTED_AT_START = 10_000
+const SAMPLED_FILES = 200
 
 /** The problem of a v2 torrent from a magnet link. It ends by itself. */
 export const WAITING_FOR_PIECE_HASHES =
@@ -84,26 +87,29 @@ export async function loadTorrentFilesContext(
   }
 }
 
-/** Returns a store without files or pieces, for a torrent that must get its piece hashes from peers first. */
-async function openStoreAwaitingV2Hashes(
-  data: TorrentFilesContext,
-  events: StoreEvents,
-): Promise<TorrentStore> {
-  const { layout, ledger, disk, verifier } = data
-  const files = await openFileSet(
-    data,
-    ledger.files.map(() => null),
-  )
-  const none = (): Uint8Array => new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
-  const found = {
-    have: none(),
-    newlyVerified: none(),
-    partial: new Map(),
-    unverifiedFiles: new Set<number>(),
-    verifier,
+/**
+ * True if a complete torrent with very many files can be seeded without an inspection: it was closed cleanly,
+ * and a sample of its files is unchanged. The guard then compares each file with the resume data before it is
+ * read. A difference reopens the store, which inspects all files.
+ */
+async function maySkipInspection(
+  { layout: { contents }, ledger, resumeData }: TorrentFilesContext,
+  { verifyLazily, rehashAllFiles }: StoreOptions,
+): Promise<boolean> {
+  const { files, piecesCount } = contents
+  if (files.length <= MAX_FILES_INSPECTED_AT_START || !ledger.isUncheckedSinceLoad || !resumeData)
+    return false
+  const { have, fileStats, unverifiedFiles, doubtProgress } = resumeData
+  if (!verifyLazily || rehashAllFiles || doubtProgress || unverifiedFiles.size > 0) return false
+  const stored = [...files.keys()].filter((file) => !files[file]!.padding)
+  const isSettled = (file: number): boolean => {
+    const { role, dirty, transfer, differs } = ledger.files[file]!
+    return role !== 'none' && !dirty && !transfer && !differs && fileStats[file] !== null
   }
-  events.onDiskError(WAITING_FOR_PIECE_HASHES)
-  return new TorrentStore(files, found, disk, events, null)
+  if (countSetBits(have) < piecesCount || !stored.every(isSettled)) return false
+  const sample = stored.filter((_, i) => i % Math.ceil(stored.length / SAMPLED_FILES) === 0)
+  const states = await statRegularFiles(sample.map((file) => ledger.pathOf(file)))
+  return sample.every((file, i) => isFileStatUnchanged(fileStats[file], states[i]))
 }
 
 /**
@@ -119,8 +125,30 @@ export async function openStore(
 ): Promise<TorrentStore> {
   const data = await loadTorrentFilesContext(contents, disk, options)
   const { ledger, verifier, resumeData } = data
-  if (await needsV2HashesToCheckFiles(data, root, options))
-    return await openStoreAwaitingV2Hashes(data, events)
+  const resumeWriter = options.resumeDataPath === undefined ? null : data.saveResumeData
+  const noPieces = (): Uint8Array => new Uint8Array(bitfieldByteLength(contents.piecesCount))
+  const unhashed = { verifier, newlyVerified: noPieces() }
+  if (await needsV2HashesToCheckFiles(data, root, options)) {
+    // The store has no files or pieces until peers have sent the piece hashes.
+    const files = await openFileSet(
+      data,
+      ledger.files.map(() => null),
+    )
+    const found = { ...unhashed, have: noPieces(), partial: new Map(), unverifiedFiles: new Set<number>() }
+    events.onDiskError(WAITING_FOR_PIECE_HASHES)
+    return new TorrentStore(files, found, disk, events, null)
+  }
+  const open = async (knownStats: ResumeData['fileStats']) => {
+    const files = await openFileSet(data, knownStats)
+    if (options.onFileNameConflict) files.fileGuard.onFileNameConflict = options.onFileNameConflict
+    return files
+  }
+  if (await maySkipInspection(data, options)) {
+    ledger.isUncheckedSinceLoad = false
+    const files = await open(resumeData!.fileStats)
+    files.fileGuard.isReadable = isFileStatUnchanged
+    return new TorrentStore(files, { ...resumeData!, ...unhashed }, disk, events, resumeWriter)
+  }
   const inspection = await checkFilesAndResolvePaths(data, root, options)
   const { fileStats, have, doubtedFiles } = inspection
   // An unchanged file keeps its saved metadata. Otherwise a new hard link would alter the ctime and link
@@ -131,8 +159,7 @@ export async function openStore(
   for (const [file, state] of fileStats.entries())
     if (state !== null && isWritableRole(ledger.files[file]!.role) && !doubtedFiles.has(file))
       ledger.writes.statAfterLastWriteByFile.set(file, state)
-  const files = await openFileSet(data, knownStats)
-  if (options.onFileNameConflict) files.fileGuard.onFileNameConflict = options.onFileNameConflict
+  const files = await open(knownStats)
   try {
     for (const [file, { lengthBytes, padding }] of contents.files.entries())
       if (lengthBytes === 0 && !padding && knownStats[file] === null)
@@ -152,7 +179,6 @@ export async function openStore(
     verifier,
     doubtProgress: resumeData?.doubtProgress,
   }
-  const resumeWriter = options.resumeDataPath === undefined ? null : data.saveResumeData
   const store = new TorrentStore(files, found, disk, events, resumeWriter)
   const isCurrent =
     resumeData !== null &&

@@ -2,6 +2,7 @@
 // asynchronous call per system call would cost more CPU time than the system calls themselves.
 
 import {
+  type BigIntStats,
   closeSync,
   constants,
   fstatSync,
@@ -11,24 +12,20 @@ import {
   unlinkSync,
   writeSync,
 } from 'node:fs'
-import {
-  type FileState,
-  type FileStatSnapshot,
-  fileStateFromStats,
-  isFileStatUnchanged,
-} from './file-state.ts'
+import { type FileState, fileStateFromStats, isFileStatUnchanged, type KnownStat } from './file-state.ts'
 
 /** Keeps `open` from blocking if a FIFO has taken the place of a file. */
 export const NONBLOCK = constants.O_NONBLOCK ?? 0
 export const WRITE_FLAGS = constants.O_RDWR | NONBLOCK | (constants.O_NOFOLLOW ?? 0)
 export const CREATE_FLAGS = WRITE_FLAGS | constants.O_CREAT | constants.O_EXCL
 
-export const FILE_TASKS = {
+/** Each task returns the file's state. */
+const FILE_TASKS = {
   /** Like `statRegularFile`. */
-  stat(path: string | null): FileState | null {
+  stat(path: string): FileState | null {
     try {
-      const entry = path ? lstatSync(path, { bigint: true, throwIfNoEntry: false }) : null
-      const stats = entry?.isSymbolicLink() ? statSync(path!, { bigint: true }) : entry
+      const entry = lstatSync(path, { bigint: true, throwIfNoEntry: false })
+      const stats = entry?.isSymbolicLink() ? statSync(path, { bigint: true }) : entry
       return stats?.isFile() ? fileStateFromStats(stats, stats !== entry) : null
     } catch {
       return null
@@ -42,34 +39,90 @@ export const FILE_TASKS = {
   },
 
   /** Writes to a file that is still as in `before`. Its new size shows whether the write was complete. */
-  write(path: string, before: FileStatSnapshot, at: number, bytes: Uint8Array): FileState {
+  write(path: string, before: KnownStat, { at, bytes }: FileWrite): FileState {
     using file = openFile(path, WRITE_FLAGS)
     if (!isFileStatUnchanged(before, file.stat())) throw new Error(`${path} has changed`)
     writeSync(file.fd, bytes, 0, bytes.length, at)
     return file.stat()
   },
 
-  /** Deletes a file or link. Returns false, and keeps it, unless the file is still as in `before`. */
-  delete(path: string, before: FileStatSnapshot): boolean {
+  /** Deletes a file or link. Returns null, and keeps it, unless the file is still as in `before`. */
+  delete(path: string, before: KnownStat): FileState | null {
     const now = FILE_TASKS.stat(path)
     // The reversed comparison accepts a file that has just lost its other hard link.
-    if (!isFileStatUnchanged(before, now) && !isFileStatUnchanged(now, before)) return false
+    if (!isFileStatUnchanged(before, now) && !isFileStatUnchanged(now, before)) return null
     unlinkSync(path)
-    return true
+    return now
   },
 }
 
-export type FileJob = { readonly task: keyof typeof FILE_TASKS; readonly calls: readonly unknown[][] }
+export type FileWrite = { readonly at: number; readonly bytes: Uint8Array }
 
-/** Returns the result or the error of each call. */
-export const runFileJob = ({ task, calls }: FileJob) =>
-  calls.map((args) => {
+export type FileJob = {
+  readonly task: keyof typeof FILE_TASKS
+  readonly paths: readonly string[]
+  readonly before: BigInt64Array
+  readonly writes: readonly FileWrite[]
+}
+
+/** Runs the task for each path. Returns the packed states, and the errors by index. */
+export function runFileJob({ task, paths, before, writes }: FileJob) {
+  const errors: Error[] = []
+  const states = paths.map((path, i) => {
     try {
-      return Reflect.apply(FILE_TASKS[task], null, args)
+      return FILE_TASKS[task](path, unpackState(before, i), writes[i]!)
     } catch (error) {
-      return error
+      errors[i] = error as Error
+      return null
     }
   })
+  return { after: packStates(states), errors }
+}
+
+const WORDS_PER_STATE = 9
+
+/** Packs file states for another thread. Cloning the objects would cost more than their system calls. */
+export function packStates(states: readonly (Partial<FileState> | null)[]): BigInt64Array {
+  const words = new BigInt64Array(states.length * WORDS_PER_STATE)
+  for (const [i, state] of states.entries()) {
+    if (state === null) continue
+    const { hardLinkCount, sizeBytes, mtimeNs, ctimeNs, inode, device, birthTimeNs, mode, isSymlink } = state
+    let at = i * WORDS_PER_STATE
+    for (const field of [
+      hardLinkCount,
+      sizeBytes,
+      mtimeNs,
+      ctimeNs,
+      inode,
+      device,
+      birthTimeNs,
+      mode,
+      isSymlink,
+    ])
+      words[at++] = BigInt(field ?? 0)
+  }
+  return words
+}
+
+export function unpackState(words: BigInt64Array, index: number): FileState | null {
+  let at = index * WORDS_PER_STATE
+  const next = (): bigint => words[at++]!
+  // Each state has at least one link.
+  if (!words[at]) return null
+  return fileStateFromStats(
+    {
+      nlink: next(),
+      size: next(),
+      mtimeNs: next(),
+      ctimeNs: next(),
+      ino: next(),
+      dev: next(),
+      birthtimeNs: next(),
+      mode: next(),
+    } as BigIntStats,
+    next() > 0n,
+  )
+}
 
 function openFile(path: string, flags: number) {
   const fd = openSync(path, flags)

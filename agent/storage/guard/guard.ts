@@ -17,7 +17,7 @@ import {
   matchesStoredFileId,
   statRegularFile,
 } from '../fs/file-state.ts'
-import { CREATE_FLAGS, NONBLOCK, WRITE_FLAGS } from '../fs/file-tasks.ts'
+import { CREATE_FLAGS, type FileWrite, NONBLOCK, WRITE_FLAGS } from '../fs/file-tasks.ts'
 import type { FileHandleCache } from '../fs/handles.ts'
 import type { HashPool } from '../io/hashing/pool.ts'
 import { FileChangedError } from './errors.ts'
@@ -43,7 +43,7 @@ export type GuardedWrite = {
   writeToFile(file: FileHandle): Promise<void>
 }
 
-type NewFileWrite = { readonly file: number; readonly at: number; readonly bytes: Uint8Array }
+type NewFileWrite = FileWrite & { readonly file: number }
 
 let lastGuardId = 0
 
@@ -54,6 +54,8 @@ export class FileGuard {
    * difference reveals a change by another program.
    */
   readonly knownStats: (FileStatSnapshot | null)[]
+  /** Decides if a file may still be read. */
+  isReadable = hasSameSizeAndMtime
   /** Called with the old and new path when a conflict makes the download continue under another file name. */
   onFileNameConflict: (from: string, to: string) => void = () => {}
   /** The adopted files in which a piece that is not verified yet has some of its bytes. */
@@ -143,8 +145,13 @@ export class FileGuard {
     if (batch.length === 0 || !ledger.hasFinalPaths || registry.mayOthersCreateFilesOf(ledger))
       return new Set()
     const written = this.createAndWriteFiles(batch, pool)
-    const done = Promise.allSettled([written])
-    for (const { file } of batch) void this.operationQueues.run(file, () => done)
+    const { pending } = this.operationQueues
+    const release = (): void => {
+      for (const { file } of batch) if (pending.get(file) === done) pending.delete(file)
+    }
+    // One entry serves the queues of all files, because a promise for each would cost as much as its write.
+    const done = written.then(release, release)
+    for (const { file } of batch) pending.set(file, done)
     return await written
   }
 
@@ -156,7 +163,7 @@ export class FileGuard {
       if (!(await this.pathManager.tryCreateDirectories(ledger.files[group[0]!.file]!))) return written
     const states = await pool.runFileTask(
       'create',
-      writes.map(({ file }) => [ledger.pathOf(file)]),
+      writes.map(({ file }) => ledger.pathOf(file)),
     )
     const created = writes.filter(
       ({ file }, i) => !(states[i] instanceof Error) && this.recordNewFile(file, states[i]!),
@@ -166,7 +173,9 @@ export class FileGuard {
       await ledger.writePendingChanges()
       const results = await pool.runFileTask(
         'write',
-        created.map(({ file, at, bytes }) => [ledger.pathOf(file), this.knownStats[file]!, at, bytes]),
+        created.map(({ file }) => ledger.pathOf(file)),
+        created.map(({ file }) => this.knownStats[file]!),
+        created,
       )
       for (const [i, { file, at, bytes }] of created.entries()) {
         const now = results[i]!
@@ -194,7 +203,7 @@ export class FileGuard {
     return (
       this.knownStats[file] === stamp &&
       !this.isBeingWritten(file) &&
-      !this.hasExpectedFileStat(file, now, hasSameSizeAndMtime)
+      !this.hasExpectedFileStat(file, now, this.isReadable)
     )
   }
 
@@ -426,7 +435,7 @@ export class FileGuard {
     return await openIfStatAccepted(
       path,
       constants.O_RDONLY | NONBLOCK,
-      (now) => isOwnChange() || this.hasExpectedFileStat(file, now, hasSameSizeAndMtime),
+      (now) => isOwnChange() || this.hasExpectedFileStat(file, now, this.isReadable),
     )
   }
 

@@ -32,7 +32,9 @@ export const isWritableRole = (role: string): boolean =>
 
 const relativePathSchema = v.pipe(
   v.string(),
-  v.check((path) => path !== '' && !isAbsolute(path) && !path.split(sep).includes('..')),
+  v.check(
+    (path) => path !== '' && !isAbsolute(path) && !(path.includes('..') && path.split(sep).includes('..')),
+  ),
 )
 
 /** A write-ahead record of a file move or copy. It is on disk before the transfer starts. */
@@ -218,7 +220,8 @@ export class OwnershipLedger {
     const snapshot = parseJsonLine(LedgerSnapshot, first)
     if (snapshot?.files.length !== this.partsFileIndex + 1) return
     this.root = intern(snapshot.root)
-    this.files = snapshot.files.map((record) => ({ ...record, root: record.root ?? this.root }))
+    for (const record of snapshot.files) record.root ??= this.root
+    this.files = snapshot.files as FileRecord[]
     for (const directory of snapshot.directories) this.directories.add(directory)
     for (const region of snapshot.regions) this.writes.writtenRegions.add(region)
     for (const line of rest) {

@@ -64,6 +64,7 @@ export class LedgerRegistry {
             (!other.hasFinalPaths || other.files[file]!.role !== 'none')
           )
             candidates.push({ ledger: other, file })
+    if (candidates.length === 0) return users
     const paths = candidates.map((candidate) => candidate.ledger.pathOf(candidate.file))
     const byInode = Map.groupBy(files, ([, { inode }]) => inode)
     for (const [i, otherFile] of (await statRegularFiles(paths)).entries())

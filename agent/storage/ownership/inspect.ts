@@ -127,7 +127,7 @@ export async function inspectTorrentFiles(
 /** Returns access to the files, whose metadata must stay as in `knownStats`. */
 export async function openFileSet(
   { layout, ledger, disk, resumeData }: TorrentFilesContext,
-  knownStats: FileGuard['knownStats'],
+  knownStats: ResumeData['fileStats'],
 ): Promise<TorrentFileSet> {
   const guard = new FileGuard(ledger, disk, (await directoryIdOf(ledger.root)) ?? '', knownStats)
   return new TorrentFileSet(layout, disk, guard, resumeData?.skippedFiles)

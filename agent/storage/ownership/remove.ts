@@ -51,14 +51,14 @@ export async function deleteFiles(
   const paths = new TorrentPathManager(ledger, disk.registry)
   const kept = await missingDownloadDirs(ledger)
   const vacated: FileLocation[] = []
-  const doomed: [string, FileState][] = []
+  const doomed = new Map<string, FileState>()
   const checkDirectory = async (record: FileLocation) => ({
     isAllowed: await paths.isInAllowedDirectory(record),
     hasSymlink: await paths.pathContainsSymlink({ ...record, path: dirname(record.path) }).catch(() => true),
     // A link in or in place of such a directory shows that the user has moved the files.
     wasCreated: ledger.directories.has(join(record.root, firstPathComponent(record.path))),
   })
-  const checkedDirectories = new Map<string, ReturnType<typeof checkDirectory>>()
+  const checkedDirectories = new Map<string, Awaited<ReturnType<typeof checkDirectory>>>()
   for (const [file, state] of inspection.fileStats.entries()) {
     if (state === null || file === ledger.partsFileIndex) continue
     const [record, path, others] = [ledger.files[file]!, ledger.pathOf(file), users.get(file) ?? []]
@@ -67,10 +67,10 @@ export async function deleteFiles(
     const target = state.isSymlink && isVerified ? await realpath(path).catch(() => '') : path
     const ownsTarget = state.isSymlink && target === record.ownedTarget
     if (created || ownsTarget) passOwnershipToOtherTorrents(ledger, target, state, others)
-    const directory = await checkedDirectories.getOrInsertComputed(dirname(path), () =>
-      checkDirectory(record),
-    )
-    if (await isNeededBy(others, path, state)) kept.push({ path, reason: 'shared' })
+    const parent = dirname(path)
+    const directory =
+      checkedDirectories.get(parent) ?? checkedDirectories.getOrInsert(parent, await checkDirectory(record))
+    if (others.length > 0 && (await isNeededBy(others, path, state))) kept.push({ path, reason: 'shared' })
     else if (published) kept.push({ path, reason: 'published' })
     else if (!created && !ownsTarget && !(isExplicit && isVerified))
       kept.push({ path, reason: record.role === 'created' || isExplicit ? 'modified' : 'adopted' })
@@ -79,22 +79,24 @@ export async function deleteFiles(
       kept.push({ path, reason: 'symlink' })
     else {
       // A link goes before its target, because its check follows it.
-      if (created || isExplicit) doomed.push([path, state])
+      if (created || isExplicit) doomed.set(path, state)
       else kept.push({ path, reason: 'adopted' })
       if (
         ownsTarget &&
         others.length === 0 &&
         (await disk.registry.boundary.accessZoneOf(target)) === 'allowed'
       )
-        doomed.push([target, state])
+        doomed.set(target, state)
       else if (state.isSymlink && others.length === 0) kept.push({ path: target, reason: 'symlink' })
       if (isExplicit) vacated.push(record)
     }
   }
-  const results = await disk.hashPool.runFileTask('delete', doomed)
-  for (const [i, [path]] of doomed.entries())
-    if (results[i] !== true) kept.push({ path, reason: results[i] ? 'readonly' : 'modified' })
-  const deleted = results.filter((result) => result === true).length
+  const doomedPaths = [...doomed.keys()]
+  const results = await disk.hashPool.runFileTask('delete', doomedPaths, [...doomed.values()])
+  let deleted = 0
+  for (const [i, result] of results.entries())
+    if (result && !(result instanceof Error)) deleted++
+    else kept.push({ path: doomedPaths[i]!, reason: result ? 'readonly' : 'modified' })
   const error = results.find((result) => result instanceof Error) ?? null
   for (const user of [...users.values()].flat()) await user.ledger.writeSnapshotIfChanged()
   // The inspection also recognizes a copy of the parts file.

@@ -240,7 +240,8 @@ export const quoteForError = (text: string): string =>
 /** Decodes bytes as Latin-1, with one character per byte. */
 export function latin1(bytes: Uint8Array): string {
   let text = ''
-  for (let i = 0; i < bytes.length; i += 4096) text += String.fromCharCode(...bytes.subarray(i, i + 4096))
+  for (let i = 0; i < bytes.length; i += 4096)
+    text += Reflect.apply(String.fromCharCode, null, bytes.subarray(i, i + 4096))
   return text
 }
 

@@ -7,8 +7,8 @@ import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
-import { type FileState, statRegularFiles } from '../../fs/file-state.ts'
-import { type FILE_TASKS, type FileJob, runFileJob } from '../../fs/file-tasks.ts'
+import { type FileState, type FileStatSnapshot, statRegularFiles } from '../../fs/file-state.ts'
+import { type FileJob, packStates, runFileJob, unpackState } from '../../fs/file-tasks.ts'
 import { type ConcatenatedPieceHashes, type HashJob, runHashJob } from './job.ts'
 
 const MAX_THREADS = 16
@@ -19,7 +19,6 @@ const THREAD_IDLE_TIMEOUT_MS = 3000
 const MAX_CALLS_PER_JOB = 1000
 const MIN_STATS_FOR_THREAD = 250
 
-type FileTasks = typeof FILE_TASKS
 export type Job = HashJob | FileJob
 
 export class HashPool {
@@ -33,20 +32,22 @@ export class HashPool {
 
   /** Runs a job. Its files must stay open until the promise settles. Rejects if the pool is closed. */
   hash(job: HashJob): Promise<ConcatenatedPieceHashes> {
-    return this.run<ConcatenatedPieceHashes>(job).catch((error) => {
-      if (this.isClosed) throw error
-      // No thread starts once the working directory is deleted. That must not make intact pieces fail.
-      return runHashJob(job)
-    })
+    return this.run(job, runHashJob)
   }
 
-  /** Runs a file operation once for each list of arguments, and returns its results or errors. */
-  async runFileTask<K extends keyof FileTasks>(task: K, all: readonly Parameters<FileTasks[K]>[]) {
-    const results: (ReturnType<FileTasks[K]> | Error)[] = []
-    for (let at = 0; at < all.length; at += MAX_CALLS_PER_JOB) {
-      const job = { task, calls: all.slice(at, at + MAX_CALLS_PER_JOB) }
-      // If no thread can start, files must still be written and deleted.
-      results.push(...(await this.run<[]>(job).catch(() => runFileJob(job))))
+  /** Runs a file operation for each path, and returns its results or errors. */
+  async runFileTask(
+    task: FileJob['task'],
+    paths: readonly string[],
+    before: readonly (FileStatSnapshot | null)[] = [],
+    writes: FileJob['writes'] = [],
+  ) {
+    const results: (FileState | null | Error)[] = []
+    for (let at = 0; at < paths.length; at += MAX_CALLS_PER_JOB) {
+      const part = <T>(all: readonly T[]) => all.slice(at, at + MAX_CALLS_PER_JOB)
+      const job = { task, paths: part(paths), before: packStates(part(before)), writes: part(writes) }
+      const { after, errors } = await this.run(job, runFileJob)
+      for (const i of job.paths.keys()) results.push(errors[i] ?? unpackState(after, i))
     }
     return results
   }
@@ -56,7 +57,7 @@ export class HashPool {
     if (paths.length < MIN_STATS_FOR_THREAD) return statRegularFiles(paths)
     return this.runFileTask(
       'stat',
-      paths.map((path) => [path]),
+      paths.map((path) => path ?? ''),
     ) as Promise<(FileState | null)[]>
   }
 
@@ -67,14 +68,17 @@ export class HashPool {
     await Promise.all([...this.idleThreads.keys()].map((thread) => this.stopThread(thread)))
   }
 
-  private run<T>(job: Job): Promise<T> {
-    const result = this.limit(() => this.runInThread<T>(job))
+  private run<J extends Job, T>(job: J, runHere: (job: J) => T): Promise<T> {
+    const result = this.limit(() => {
+      if (this.isClosed) throw new Error('the hash pool is closed')
+      // No thread starts once the working directory is deleted. The job must still be done.
+      return this.runInThread<T>(job).catch(() => runHere(job))
+    })
     this.jobs.add(result)
     return result.finally(() => this.jobs.delete(result))
   }
 
   private async runInThread<T>(job: Job): Promise<T> {
-    if (this.isClosed) throw new Error('the hash pool is closed')
     const [thread = new Worker(new URL('./thread.ts', import.meta.url), WORKER_FLAGS)] =
       this.idleThreads.keys()
     this.send(thread, job)
