@@ -41,7 +41,9 @@ const WINDOWS_DEVICE_NAME = /^(con|prn|aux|nul|conin\$|conout\$|com[0-9¹²³]|l
 
 /** Folds case and Unicode normalization, as the most restrictive file systems do. */
 export const foldCase = (name: string): string =>
-  name.normalize('NFKC').toUpperCase().toLowerCase().normalize('NFC')
+  /^[ -~]*$/.test(name)
+    ? name.toLowerCase()
+    : name.normalize('NFKC').toUpperCase().toLowerCase().normalize('NFC')
 
 /** The rules of a case-sensitive POSIX file system such as ext4. */
 export const POSIX_RULES: FileNameRules = {
@@ -58,7 +60,7 @@ export function pathAsInTorrent(
   layout?: ContentLayout,
 ): readonly string[] {
   const { path } = files[file]!
-  if (folder) return layout === 'no-subfolder' ? path : [name, ...path]
+  if (folder) return layout === 'no-subfolder' ? path : [name].concat(path)
   return layout === 'subfolder' ? [splitExtension(name)[0], ...path] : path
 }
 
@@ -169,9 +171,15 @@ function uniquePaths(
     return child
   }
   const top = newDirectoryNode([], 0)
-  return paths.map((path) => {
-    let directory = top
-    for (const name of path.slice(0, -1)) directory = enter(directory, clean(name))
-    return [...directory.path, claim(directory, clean(path.at(-1)!))]
+  let directory = top
+  return paths.map((path, file) => {
+    const previous = paths[file - 1]
+    // Most files are in the same directory as the one before them.
+    if (
+      previous?.length !== path.length ||
+      path.some((name, i) => i < path.length - 1 && name !== previous[i])
+    )
+      directory = path.slice(0, -1).map(clean).reduce(enter, top)
+    return directory.path.concat(claim(directory, clean(path.at(-1)!)))
   })
 }

@@ -88,7 +88,11 @@ const StoredFileRecord = v.object({
 export type FileLocation = { readonly root: string; readonly path: string }
 export type FileRecord = Readonly<v.InferOutput<typeof StoredFileRecord>> & FileLocation
 
-export const fullPath = ({ root, path }: FileLocation): string => join(root, path)
+export function fullPath({ root, path }: FileLocation): string {
+  const joined = root + sep + path
+  // `join` is costly, and needed only for an empty, `.` or `..` component.
+  return isAbsolute(root) && !/[/\\]\.{0,2}([/\\]|$)/.test(joined) ? joined : join(root, path)
+}
 
 const LedgerSnapshot = v.object({
   root: v.string(),

@@ -31,7 +31,7 @@ export class TorrentFileSet {
   readonly fileGuard: FileGuard
   /** Skipped files that are not created. Their bytes in downloaded pieces go to the separate parts file. */
   readonly skippedFiles: Set<number>
-  /** Files that were written since the caller last cleared this set. */
+  /** Files that were written since they were last synced. The caller that syncs them removes them. */
   readonly recentlyWrittenFiles = new Set<number>()
   private readonly resources: FileSetResources
   private readonly preallocatedFiles = new Set<number>()

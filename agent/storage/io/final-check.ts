@@ -114,7 +114,10 @@ export class CompletedFileCheck {
         continue
       }
       for (const piece of failedPieces) onHashFailure(piece)
-      for (const file of this.filesBeingVerified) this.unverifiedFiles.delete(file)
+      for (const file of this.filesBeingVerified) {
+        this.unverifiedFiles.delete(file)
+        fileSet.recentlyWrittenFiles.delete(file)
+      }
     }
   }
 

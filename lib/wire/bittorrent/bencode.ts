@@ -30,6 +30,11 @@ export type BencodeLimits = {
    * A decoded number may then be a fraction.
    */
   readonly lenient?: boolean
+  /**
+   * The items of a list under this key are checked, but stay encoded. Decoded all at once, they can take 15
+   * times the memory of their input.
+   */
+  readonly encodedItemsKey?: string
 }
 
 const DEFAULT_LIMITS: BencodeLimits = { depth: 32, bytes: 16 * 1024 * 1024, values: 1_000_000 }
@@ -122,7 +127,7 @@ class Reader {
     this.limits = limits
   }
 
-  value(depth: number): Bencode {
+  value(depth: number, key = ''): Bencode {
     if (++this.valueCount > this.limits.values)
       throw new MalformedBencodeError(
         `the input has more than the limit of ${this.limits.values} values`,
@@ -135,12 +140,18 @@ class Reader {
     if (depth >= this.limits.depth)
       throw new MalformedBencodeError(`values are nested deeper than ${this.limits.depth} levels`, this.at)
     this.at++
-    return byte === LIST_MARKER ? this.readList(depth + 1) : this.dictionary(() => this.value(depth + 1))
+    return byte === LIST_MARKER
+      ? this.readList(depth + 1, key)
+      : this.dictionary((key) => this.value(depth + 1, key))
   }
 
-  private readList(depth: number): Bencode[] {
+  private readList(depth: number, key: string): Bencode[] {
     const list: Bencode[] = []
-    while (this.bytes[this.at] !== END_MARKER) list.push(this.value(depth))
+    while (this.bytes[this.at] !== END_MARKER) {
+      const start = this.at
+      const item = this.value(depth)
+      list.push(key === this.limits.encodedItemsKey ? this.bytes.subarray(start, this.at) : item)
+    }
     this.at++
     return list
   }
@@ -155,14 +166,14 @@ class Reader {
     })
   }
 
-  private dictionary<T>(member: () => T): Map<string, T> {
+  private dictionary<T>(member: (key: string) => T): Map<string, T> {
     const dictionary = new Map<string, T>()
     while (this.bytes[this.at] !== END_MARKER) {
       const start = this.at
       this.valueCount++
       const key = latin1(this.string())
-      if (!dictionary.has(key)) dictionary.set(key, member())
-      else if (this.limits.lenient) member()
+      if (!dictionary.has(key)) dictionary.set(key, member(key))
+      else if (this.limits.lenient) member(key)
       else throw new MalformedBencodeError(`the key ${quoteForError(key)} occurs twice`, start)
     }
     this.at++

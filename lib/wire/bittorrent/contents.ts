@@ -96,7 +96,7 @@ const MAX_PIECE_BYTES = 2 ** 31 - 1
  * `info`.
  */
 export function readContents(info: Uint8Array, hash: Hash): ReadContentsResult {
-  const decoded = decode(info, METAINFO_LIMITS)
+  const decoded = decode(info, { ...METAINFO_LIMITS, encodedItemsKey: 'files' })
   if (!decoded.ok) return { ok: false, reason: describeError(decoded) }
   try {
     if (!isDictionary(decoded.value)) throw invalidFieldError('info', decoded.value, 'a dictionary')
@@ -156,8 +156,8 @@ export function fileAt({ files }: Contents, offsetBytes: number): number {
 }
 
 /**
- * Parses a decoded info dictionary. `raw` is its original encoding. `encoding` is the .torrent's `encoding`
- * field, for names that are not UTF-8. Throws if the dictionary is invalid.
+ * Parses a decoded info dictionary, whose `files` are still encoded. `raw` is its original encoding.
+ * `encoding` is the .torrent's field, for names that are not UTF-8. Throws if the dictionary is invalid.
  */
 export function contentsOf(info: Dictionary, raw: Uint8Array, hash: Hash, encoding = ''): Contents {
   const version = info.get('meta version')
@@ -250,7 +250,9 @@ function filesOfList(info: Dictionary, name: string, pathOf: NameDecoder['filePa
     throw invalidFieldError('info.files', list, 'a list')
   }
   let offsetBytes = 0
-  return list.map((entry, index) => {
+  return list.map((encoded, index) => {
+    const decoded = decode(encoded as Uint8Array, METAINFO_LIMITS)
+    const entry = decoded.ok ? decoded.value : undefined
     const field = `info.files[${index}]`
     if (!isDictionary(entry)) throw invalidFieldError(field, entry, 'a dictionary')
     // A padding file's own path is ignored.

@@ -48,7 +48,7 @@ const MAX_TEXT_BYTES = 4096
 
 /** Parses a .torrent file. Never throws. The result contains views into `bytes`. */
 export function readMetainfo(bytes: Uint8Array, hash: Hash, limits = METAINFO_LIMITS): ReadMetainfoResult {
-  const decoded = decodeMembers(bytes, limits)
+  const decoded = decodeMembers(bytes, { ...limits, encodedItemsKey: 'files' })
   if (!decoded.ok) return { ok: false, reason: describeError(decoded) }
   try {
     return { ok: true, metainfo: parseMetainfoMembers(decoded.value, hash) }
