@@ -411,7 +411,7 @@ export class TorrentStore implements MemoryConsumer {
     // in that case, so that the next start hashes all files. The saved size and mtime still reveal an edit.
     const mayLag = fileGuard.ledger.writes.ledgersSharingFiles.size > 0 && this.missingPieceCount > 0
     const fileStats = fileGuard.knownStats.map((stamp) =>
-      mayLag && stamp !== null ? { ...stamp, inode: 0n } : stamp,
+      mayLag && stamp !== null ? stamp.withoutInode() : stamp,
     )
     const have = Uint8Array.from(this.have)
     const unverifiedFiles = new Set(this.completedFileCheck.unverifiedFiles)

@@ -6,43 +6,100 @@ import { dirname, isAbsolute, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 
-/** The part of a file's metadata that the resume data stores to detect changes. */
-export type FileStatSnapshot = {
-  readonly sizeBytes: bigint
-  readonly mtimeNs: bigint
+/** A file's metadata is stored as this many signed 64-bit words, in the order of `fileStateFromStats`. */
+export const WORDS_PER_FILE = 8
+
+/**
+ * The part of a file's metadata that the resume data stores to detect changes. It is a view of an array that
+ * many files can share. As fields, the words would take four times the memory, and be slow to send to threads.
+ */
+export class FileStatSnapshot {
+  private readonly words: BigInt64Array
+  private readonly start: number
+
+  constructor(words: BigInt64Array, index = 0) {
+    this.words = words
+    this.start = index * WORDS_PER_FILE
+  }
+
+  word(at: number): bigint {
+    return this.words[this.start + at]!
+  }
+
+  get sizeBytes() {
+    return this.word(0)
+  }
+
+  get mtimeNs() {
+    return this.word(1)
+  }
+
   /** Programs cannot set the ctime, so it also reveals an edit that restored the mtime. */
-  readonly ctimeNs: bigint
-  readonly inode: bigint
-  /** Number of hard links. */
-  readonly hardLinkCount: bigint
+  get ctimeNs() {
+    return this.word(2)
+  }
+
+  get inode() {
+    return this.word(3)
+  }
+
+  get hardLinkCount() {
+    return this.word(4)
+  }
+
+  /** Returns a copy with inode 0, which no file matches. */
+  withoutInode(): FileStatSnapshot {
+    return new FileStatSnapshot(packFileStats([this]).with(3, 0n))
+  }
 }
 
 /** The current metadata of a regular file. For a symbolic link, the fields describe the link's target. */
-export type FileState = FileStatSnapshot & {
-  readonly device: bigint
-  /**
-   * Identifies the file on its device, as `INODE:BTIME`. BTIME is the creation time in nanoseconds, or 0 if
-   * the file system has none.
-   */
-  readonly fileId: string
-  readonly birthTimeNs: bigint
-  readonly mode: number
-  readonly isSymlink: boolean
+export class FileState extends FileStatSnapshot {
+  get device() {
+    return this.word(5)
+  }
+
+  /** The creation time, or 0 if the file system has none. */
+  get birthTimeNs() {
+    return this.word(6)
+  }
+
+  get mode() {
+    return Math.abs(Number(this.word(7)))
+  }
+
+  get isSymlink() {
+    return this.word(7) < 0n
+  }
+
+  /** Identifies the file on its device, as `INODE:BTIME`. */
+  get fileId() {
+    return `${this.inode}:${this.birthTimeNs}`
+  }
 }
 
-/** Limits each field to what the resume data stores: signed 64-bit integers, and one byte for the links. */
-export const fileStateFromStats = (stats: BigIntStats, isSymlink = false): FileState => ({
-  sizeBytes: stats.size,
-  mtimeNs: BigInt.asIntN(64, stats.mtimeNs),
-  ctimeNs: stats.ctimeNs,
-  inode: BigInt.asIntN(64, stats.ino),
-  hardLinkCount: stats.nlink > 255n ? 255n : stats.nlink || 1n,
-  device: stats.dev,
-  fileId: `${stats.ino}:${stats.birthtimeNs}`,
-  birthTimeNs: stats.birthtimeNs,
-  mode: Number(stats.mode),
-  isSymlink,
-})
+/** Limits the link count to the one byte that the resume data stores. */
+export function fileStateFromStats(stats: BigIntStats, isSymlink = false): FileState {
+  const { size, mtimeNs, ctimeNs, ino, nlink, dev, birthtimeNs, mode } = stats
+  const links = nlink > 255n ? 255n : nlink || 1n
+  return new FileState(
+    BigInt64Array.of(size, mtimeNs, ctimeNs, ino, links, dev, birthtimeNs, isSymlink ? -mode : mode),
+  )
+}
+
+/** Returns the words of all files. Null becomes zeros. */
+export function packFileStats(stats: readonly (FileStatSnapshot | null)[]): BigInt64Array {
+  const words = new BigInt64Array(stats.length * WORDS_PER_FILE)
+  stats.forEach((stat, i) => {
+    for (let at = 0; stat && at < WORDS_PER_FILE; at++) words[i * WORDS_PER_FILE + at] = stat.word(at)
+  })
+  return words
+}
+
+export function unpackFileState(words: BigInt64Array, index: number): FileState | null {
+  const state = new FileState(words, index)
+  return state.hardLinkCount ? state : null
+}
 
 /** Returns the regular file at `path`, following symbolic links, or null if there is none. */
 export async function statRegularFile(path: string): Promise<FileState | null> {

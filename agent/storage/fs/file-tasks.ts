@@ -2,7 +2,6 @@
 // asynchronous call per system call would cost more CPU time than the system calls themselves.
 
 import {
-  type BigIntStats,
   closeSync,
   constants,
   fstatSync,
@@ -12,7 +11,14 @@ import {
   unlinkSync,
   writeSync,
 } from 'node:fs'
-import { type FileState, fileStateFromStats, isFileStatUnchanged, type KnownStat } from './file-state.ts'
+import {
+  type FileState,
+  fileStateFromStats,
+  isFileStatUnchanged,
+  type KnownStat,
+  packFileStats,
+  unpackFileState,
+} from './file-state.ts'
 
 /** Keeps `open` from blocking if a FIFO has taken the place of a file. */
 export const NONBLOCK = constants.O_NONBLOCK ?? 0
@@ -70,58 +76,13 @@ export function runFileJob({ task, paths, before, writes }: FileJob) {
   const errors: Error[] = []
   const states = paths.map((path, i) => {
     try {
-      return FILE_TASKS[task](path, unpackState(before, i), writes[i]!)
+      return FILE_TASKS[task](path, unpackFileState(before, i), writes[i]!)
     } catch (error) {
       errors[i] = error as Error
       return null
     }
   })
-  return { after: packStates(states), errors }
-}
-
-const WORDS_PER_STATE = 9
-
-/** Packs file states for another thread. Cloning the objects would cost more than their system calls. */
-export function packStates(states: readonly (Partial<FileState> | null)[]): BigInt64Array {
-  const words = new BigInt64Array(states.length * WORDS_PER_STATE)
-  for (const [i, state] of states.entries()) {
-    if (state === null) continue
-    const { hardLinkCount, sizeBytes, mtimeNs, ctimeNs, inode, device, birthTimeNs, mode, isSymlink } = state
-    let at = i * WORDS_PER_STATE
-    for (const field of [
-      hardLinkCount,
-      sizeBytes,
-      mtimeNs,
-      ctimeNs,
-      inode,
-      device,
-      birthTimeNs,
-      mode,
-      isSymlink,
-    ])
-      words[at++] = BigInt(field ?? 0)
-  }
-  return words
-}
-
-export function unpackState(words: BigInt64Array, index: number): FileState | null {
-  let at = index * WORDS_PER_STATE
-  const next = (): bigint => words[at++]!
-  // Each state has at least one link.
-  if (!words[at]) return null
-  return fileStateFromStats(
-    {
-      nlink: next(),
-      size: next(),
-      mtimeNs: next(),
-      ctimeNs: next(),
-      ino: next(),
-      dev: next(),
-      birthtimeNs: next(),
-      mode: next(),
-    } as BigIntStats,
-    next() > 0n,
-  )
+  return { after: packFileStats(states), errors }
 }
 
 function openFile(path: string, flags: number) {

@@ -36,7 +36,7 @@ export class DoubtedFiles {
       ? progress.pieces
       : new Uint8Array(files.size && Math.ceil(layout.contents.piecesCount / 8))
     // The guard reads a file whose inode differs, but does not write to it.
-    for (const [file, { now }] of files) fileGuard.knownStats[file] = { ...now, inode: 0n }
+    for (const [file, { now }] of files) fileGuard.knownStats[file] = now.withoutInode()
   }
 
   /** Resolves if the piece may be read. Throws `FileChangedError` if it fails its hash check. */

@@ -6,31 +6,25 @@ import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { Random } from '@skep/testing/sim/random.ts'
 import fc from 'fast-check'
-import { fileStateFromStats, isFileStatUnchanged } from '../fs/file-state.ts'
+import { FileStatSnapshot, fileStateFromStats, isFileStatUnchanged, packFileStats } from '../fs/file-state.ts'
 import { TEST_TORRENT_METADATA } from '../sim/restarts.ts'
 import { decodeResumeData, encodeResumeData, type ResumeData } from './resume.ts'
 
-const sampleFileStat = {
-  sizeBytes: 5n,
-  mtimeNs: 2n ** 62n,
-  ctimeNs: 7n,
-  inode: -(2n ** 63n),
-  hardLinkCount: 1n,
-}
+const sampleFileStat = (inode: bigint) =>
+  new FileStatSnapshot(BigInt64Array.of(5n, 2n ** 62n, 7n, inode, 2n, 0n, 0n, 0n))
 const SAMPLE_RESUME_DATA: ResumeData = {
   have: Uint8Array.of(0xff, 0, 0b0010_0000),
   partial: new Map([[9, Uint8Array.of(0b1010_0000)]]),
-  fileStats: [sampleFileStat, null, { ...sampleFileStat, inode: 1n, hardLinkCount: 1n }, null],
+  fileStats: [sampleFileStat(-(2n ** 63n)), null, sampleFileStat(1n), null],
   skippedFiles: new Set([1]),
   unverifiedFiles: new Set([0]),
   doubtProgress: { fingerprint: Buffer.alloc(20, 1), pieces: Uint8Array.of(0x80, 0, 0) },
 }
 
 test('round-trips resume data', () => {
-  assert.deepEqual(
-    decodeResumeData(TEST_TORRENT_METADATA, encodeResumeData(TEST_TORRENT_METADATA, SAMPLE_RESUME_DATA)),
-    SAMPLE_RESUME_DATA,
-  )
+  const packed = (data: ResumeData) => ({ ...data, fileStats: packFileStats(data.fileStats) })
+  const bytes = encodeResumeData(TEST_TORRENT_METADATA, SAMPLE_RESUME_DATA)
+  assert.deepEqual(packed(decodeResumeData(TEST_TORRENT_METADATA, bytes)!), packed(SAMPLE_RESUME_DATA))
 })
 
 test('a file is unchanged after its metadata was stored, whatever `stat` reports', () => {
@@ -43,7 +37,9 @@ test('a file is unchanged after its metadata was stored, whatever `stat` reports
     nlink: fc.bigInt(0n, 70_000n),
   })
   const property = fc.property(stats, (reported) => {
-    const now = fileStateFromStats(reported as BigIntStats)
+    const stateWith = (change: object) =>
+      fileStateFromStats({ dev: 1n, birthtimeNs: 0n, mode: 0o644n, ...reported, ...change } as BigIntStats)
+    const now = stateWith({})
     const bytes = encodeResumeData(TEST_TORRENT_METADATA, {
       ...SAMPLE_RESUME_DATA,
       fileStats: [now, now, now, now],
@@ -51,7 +47,7 @@ test('a file is unchanged after its metadata was stored, whatever `stat` reports
     const saved = decodeResumeData(TEST_TORRENT_METADATA, bytes)!.fileStats[0]
     assert.ok(isFileStatUnchanged(saved, now))
     // A link count that differs would hide a new ctime.
-    assert.ok(!isFileStatUnchanged(saved, { ...now, ctimeNs: now.ctimeNs - 1n }))
+    assert.ok(!isFileStatUnchanged(saved, stateWith({ ctimeNs: now.ctimeNs - 1n })))
   })
   fc.assert(property)
 })

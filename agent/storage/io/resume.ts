@@ -11,7 +11,7 @@ import { crc32 } from 'node:zlib'
 import { type Bencode, decode, type Encodable, encode } from '../../../lib/wire/bittorrent/bencode.ts'
 import { type Contents, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
 import { isValidBitfield } from '../../torrent/state/bitfield.ts'
-import type { FileStatSnapshot } from '../fs/file-state.ts'
+import { FileStatSnapshot, WORDS_PER_FILE } from '../fs/file-state.ts'
 
 export type ResumeData = {
   /** Bitfield of the verified pieces, high bit first (BEP 3). */
@@ -37,7 +37,8 @@ const HEADER_BYTES = MAGIC.length + 4
  * Stored size of one file's metadata: size, mtime, ctime and inode as signed big-endian 64-bit integers.
  * All zeros stand for null.
  */
-const STORED_FILE_STAT_BYTES = 32
+const STORED_WORDS = 4
+const STORED_FILE_STAT_BYTES = STORED_WORDS * 8
 const BLOCK_BYTES = 16 * 1024
 const BENCODE_LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
@@ -127,22 +128,24 @@ const isIndexBelow = (value: Bencode, below: number): value is number =>
 
 function encodeFileStats(stats: readonly (FileStatSnapshot | null)[]): Uint8Array {
   const view = new DataView(new ArrayBuffer(stats.length * STORED_FILE_STAT_BYTES))
-  for (const [i, stat] of stats.entries()) {
-    let at = i * STORED_FILE_STAT_BYTES
-    for (const word of stat ? [stat.sizeBytes, stat.mtimeNs, stat.ctimeNs, stat.inode] : []) {
-      view.setBigInt64(at, word)
-      at += 8
-    }
-  }
+  stats.forEach((stat, i) => {
+    for (let at = 0; stat && at < STORED_WORDS; at++)
+      view.setBigInt64((i * STORED_WORDS + at) * 8, stat.word(at))
+  })
   return new Uint8Array(view.buffer)
 }
 
 function decodeFileStats(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStatSnapshot | null)[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
-  return Array.from({ length: bytes.length / STORED_FILE_STAT_BYTES }, (_, i) => {
-    const word = (at: number): bigint => view.getBigInt64(i * STORED_FILE_STAT_BYTES + at)
-    const hardLinkCount = BigInt((linkCounts instanceof Uint8Array && linkCounts[i]) || 1)
-    const stat = { sizeBytes: word(0), mtimeNs: word(8), ctimeNs: word(16), inode: word(24), hardLinkCount }
+  const length = bytes.length / STORED_FILE_STAT_BYTES
+  const words = new BigInt64Array(length * WORDS_PER_FILE)
+  return Array.from({ length }, (_, i) => {
+    for (let at = 0; at < STORED_WORDS; at++)
+      words[i * WORDS_PER_FILE + at] = view.getBigInt64((i * STORED_WORDS + at) * 8)
+    words[i * WORDS_PER_FILE + STORED_WORDS] = BigInt(
+      (linkCounts instanceof Uint8Array && linkCounts[i]) || 1,
+    )
+    const stat = new FileStatSnapshot(words, i)
     return stat.ctimeNs || stat.inode ? stat : null
   })
 }

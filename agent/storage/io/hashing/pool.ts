@@ -7,8 +7,14 @@ import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
-import { type FileState, type FileStatSnapshot, statRegularFiles } from '../../fs/file-state.ts'
-import { type FileJob, packStates, runFileJob, unpackState } from '../../fs/file-tasks.ts'
+import {
+  type FileState,
+  type FileStatSnapshot,
+  packFileStats,
+  statRegularFiles,
+  unpackFileState,
+} from '../../fs/file-state.ts'
+import { type FileJob, runFileJob } from '../../fs/file-tasks.ts'
 import { type ConcatenatedPieceHashes, type HashJob, runHashJob } from './job.ts'
 
 const MAX_THREADS = 16
@@ -45,9 +51,9 @@ export class HashPool {
     const results: (FileState | null | Error)[] = []
     for (let at = 0; at < paths.length; at += MAX_CALLS_PER_JOB) {
       const part = <T>(all: readonly T[]) => all.slice(at, at + MAX_CALLS_PER_JOB)
-      const job = { task, paths: part(paths), before: packStates(part(before)), writes: part(writes) }
+      const job = { task, paths: part(paths), before: packFileStats(part(before)), writes: part(writes) }
       const { after, errors } = await this.run(job, runFileJob)
-      for (const i of job.paths.keys()) results.push(errors[i] ?? unpackState(after, i))
+      for (const i of job.paths.keys()) results.push(errors[i] ?? unpackFileState(after, i))
     }
     return results
   }

@@ -3,6 +3,7 @@
 
 import { hash as sumOf } from 'node:crypto'
 import { crc32 } from 'node:zlib'
+import { FileStatSnapshot } from '@skep/agent/storage/fs/file-state.ts'
 import { decodeResumeData, encodeResumeData } from '@skep/agent/storage/io/resume.ts'
 import { TEST_TORRENT_METADATA } from '@skep/agent/storage/sim/restarts.ts'
 import { PieceRoots } from '@skep/agent/torrent/state/piece-layers.ts'
@@ -35,7 +36,7 @@ const SAMPLE_RESUME_DATA = encodeResumeData(TEST_TORRENT_METADATA, {
   partial: new Map([[9, Uint8Array.of(0xa0)]]),
   skippedFiles: new Set([1]),
   unverifiedFiles: new Set([0]),
-  fileStats: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, hardLinkCount: 1n }, null, null, null],
+  fileStats: [new FileStatSnapshot(BigInt64Array.of(5n, 2n, 7n, 9n, 1n)), null, null, null],
 })
 
 /** Piece counts of the two files. One fits in a single hash request, and the other needs several. */
