@@ -2,7 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { createHook } from 'node:async_hooks'
+import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { mountExt4, NEEDS_ROOT } from './disks.case.ts'
@@ -49,6 +51,31 @@ test("keeps the user's files that appear at the paths of small files, and later 
   assertReportedKeptFiles(await f.removeWithData(torrent), { [edited.path]: 'modified' })
   f.assertExactFiles({ [taken.path]: USER_DATA, [edited.path]: copyWithUserEdit(edited.data) })
   assert.ok(!fs.existsSync(target))
+})
+
+test('a restart with very many files checks a sample, and each other file before it is read', async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  const torrent = manyFilesTorrent(10_001, 256 << 10)
+  const { path, data } = torrent.files[9001]!
+  const stamp = join(f.forbiddenDir, 'stamp')
+  const restartAfter = async (change: () => void) => {
+    await f.stopAgent()
+    change()
+    await f.restartAgent()
+    return await f.waitUntilChecked(torrent)
+  }
+  await f.addAndDownload(torrent)
+  const edit = (): void => {
+    execFileSync('touch', ['-r', f.downloadPath(path), stamp])
+    f.writeFiles({ [path]: copyWithUserEdit(data) })
+    execFileSync('touch', ['-r', stamp, f.downloadPath(path)])
+  }
+  assert.equal((await restartAfter(edit)).state, 'seeding')
+  assert.deepEqual(await f.stream(torrent, 5000), torrent.files[5000]!.data)
+  assert.equal(await f.stream(torrent, 9001), null)
+  const { problem } = await restartAfter(() => fs.rmSync(f.downloadPath('many/50'), { recursive: true }))
+  assert.match(problem!, /files are missing: .*5000\.bin and 99 more/)
+  f.assertFileContent(path, copyWithUserEdit(data))
 })
 
 test('creates no small file through a link that leads out of the allowed directories', async (t) => {

@@ -17,13 +17,15 @@ test('a closed pool rejects new jobs', async () => {
   await assert.rejects(pool.hash(job), /the hash pool is closed/)
 })
 
-test('hashes correctly after the working directory is deleted', () => {
+test('hashes and creates files after the working directory is deleted', () => {
   const script = `
     const { HashPool } = await import(${JSON.stringify(import.meta.resolve('./pool.ts'))})
     fs.rmdirSync(process.cwd())
     const inputRanges = [{ descriptorOrBytes: Buffer.from('abc'), offsetBytes: 0, lengthBytes: 3 }]
-    console.log((await new HashPool().hash({ inputRanges, pieceLengthBytes: 3, kind: 'sha1' })).toHex())`
+    const [{ sizeBytes }] = await new HashPool().runFileTask('create', [process.argv[1]])
+    fs.rmSync(process.argv[1])
+    console.log(sizeBytes, (await new HashPool().hash({ inputRanges, pieceLengthBytes: 3, kind: 'sha1' })).toHex())`
   const cwd = mkdtempSync(join(tmpdir(), 'skep-cwd-'))
-  const output = execFileSync(process.execPath, ['--input-type=module', '-e', script], { cwd })
-  assert.equal(String(output).trim(), hash('sha1', 'abc'))
+  const output = execFileSync(process.execPath, ['--input-type=module', '-e', script, `${cwd}.file`], { cwd })
+  assert.equal(String(output).trim(), `0n ${hash('sha1', 'abc')}`)
 })
