@@ -15,8 +15,7 @@ export const STAT_BLOCK_BYTES = 512
 export class FreeSpaceMonitor {
   private folder: string
   private cachedFreeBytes: number | null = null
-  private isRefreshing = false
-  private refreshedAtMs = Number.NEGATIVE_INFINITY
+  private nextRefreshAtMs = 0
 
   constructor(folder: string) {
     this.folder = folder
@@ -27,8 +26,7 @@ export class FreeSpaceMonitor {
    * stale.
    */
   freeBytes(): number | null {
-    if (!this.isRefreshing && performance.now() - this.refreshedAtMs > MIN_REFRESH_INTERVAL_MS)
-      void this.refresh()
+    if (performance.now() > this.nextRefreshAtMs) void this.refresh()
     return this.cachedFreeBytes
   }
 
@@ -38,13 +36,12 @@ export class FreeSpaceMonitor {
   }
 
   async refresh(): Promise<void> {
-    this.isRefreshing = true
+    this.nextRefreshAtMs = Infinity
     this.cachedFreeBytes = await statfs(this.folder).then(
       ({ bavail, bsize }) => Math.floor((bavail * bsize) / ROUNDING_STEP_BYTES) * ROUNDING_STEP_BYTES,
       () => null,
     )
-    this.refreshedAtMs = performance.now()
-    this.isRefreshing = false
+    this.nextRefreshAtMs = performance.now() + MIN_REFRESH_INTERVAL_MS
   }
 }
 

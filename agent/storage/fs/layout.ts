@@ -77,12 +77,4 @@ export class FileLayout {
   hasAnyPieceOfFile(file: number, have: Uint8Array): boolean {
     return this.piecesOfFile(file).some((piece) => hasBit(have, piece))
   }
-
-  /** Returns the pieces that consist only of padding (BEP 47). */
-  paddingOnlyPieces(): number[] {
-    const { files, piecesCount } = this.contents
-    const hasData = new Uint8Array(piecesCount)
-    for (const file of files.keys()) for (const piece of this.piecesOfFile(file)) hasData[piece] = 1
-    return [...hasData.keys().filter((piece) => !hasData[piece])]
-  }
 }

@@ -20,7 +20,7 @@ const MAX_SLAB_FRACTION_PER_USE = 0.75
  * requested. The limit is low because the OS page cache also has the data, and reusing recent memory is
  * faster.
  */
-const MAX_EVICT_FIRST_CHUNKS = 64
+const MAX_SPARE_CHUNKS = 64
 
 /** Owner of cached chunks, which is notified when one of them is evicted. */
 export type ChunkOwner = { evictFromCache(key: number): void }
@@ -28,24 +28,16 @@ export type ChunkOwner = { evictFromCache(key: number): void }
 export class MemorySlab {
   readonly bytes: Buffer
   readonly chunksCount: number
-  private readonly freeChunkStack: Int32Array
-  private freeChunkCount: number
+  private readonly freeChunkStack: number[]
   /** The read cache that owns each chunk, or null if the chunk is not cached. */
   private readonly cacheOwnerByChunk: (ChunkOwner | null)[]
   private readonly cacheKeyByChunk: Float64Array
   private readonly pinCountByChunk: Int32Array
-  /**
-   * LRU list of the cached chunks that no socket is reading. It is circular, with its sentinel at index
-   * `chunksCount`.
-   */
-  private readonly lruNext: Int32Array
-  private readonly lruPrevious: Int32Array
-  /**
-   * 1 for each spare chunk: a cached chunk that was already sent, or downloaded and not yet requested. Spare
-   * chunks have their own LRU list (sentinel `chunksCount + 1`) and are evicted first.
-   */
-  private readonly evictFirstFlagByChunk: Uint8Array
-  private evictFirstChunkCount = 0
+  /** The cached chunks that no socket is reading, oldest first. Spare chunks are evicted before unsent ones. */
+  private readonly spareChunks = new Set<number>()
+  private readonly unsentChunks = new Set<number>()
+  /** 1 for each cached chunk that was already sent, or downloaded and not yet requested. */
+  private readonly spareFlagByChunk: Uint8Array
   private downloadChunkCount = 0
   private pinnedChunkCount = 0
   /** True if an allocation failed, so that `onMemoryAvailable` is due when a chunk becomes available. */
@@ -59,15 +51,11 @@ export class MemorySlab {
     const totalBytes = FIRST_CHUNK_OFFSET_BYTES + count * CHUNK_BYTES
     this.bytes = Buffer.from(new ArrayBuffer(totalBytes), FIRST_CHUNK_OFFSET_BYTES)
     // The free list is a stack with the lowest chunks on top, so pages that are never needed stay untouched.
-    this.freeChunkStack = Int32Array.from({ length: count }, (_, i) => count - 1 - i)
-    this.freeChunkCount = count
+    this.freeChunkStack = Array.from({ length: count }, (_, i) => count - 1 - i)
     this.cacheOwnerByChunk = new Array(count).fill(null)
     this.cacheKeyByChunk = new Float64Array(count)
     this.pinCountByChunk = new Int32Array(count)
-    this.lruNext = new Int32Array(count + 2).fill(NO_CHUNK)
-    this.lruPrevious = new Int32Array(count + 2).fill(NO_CHUNK)
-    for (const ring of [count, count + 1]) this.lruNext[ring] = this.lruPrevious[ring] = ring
-    this.evictFirstFlagByChunk = new Uint8Array(count)
+    this.spareFlagByChunk = new Uint8Array(count)
   }
 
   /**
@@ -75,12 +63,8 @@ export class MemorySlab {
    * is then called later.
    */
   allocateDownloadChunk(): number {
-    const chunk =
-      this.downloadChunkCount < this.chunksCount * MAX_SLAB_FRACTION_PER_USE
-        ? this.takeFreeOrEvictedChunk()
-        : NO_CHUNK
-    if (chunk === NO_CHUNK) this.allocationFailed = true
-    else this.downloadChunkCount++
+    const chunk = this.takeChunk(this.downloadChunkCount)
+    if (chunk !== NO_CHUNK) this.downloadChunkCount++
     return chunk
   }
 
@@ -95,7 +79,7 @@ export class MemorySlab {
     this.downloadChunkCount--
     this.cacheOwnerByChunk[chunk] = owner
     this.cacheKeyByChunk[chunk] = key
-    this.evictFirstFlagByChunk[chunk] = 1
+    this.spareFlagByChunk[chunk] = 1
     this.addToLru(chunk)
   }
 
@@ -104,16 +88,12 @@ export class MemorySlab {
    * `onMemoryAvailable` is then called later.
    */
   allocateReadCacheChunk(owner: ChunkOwner, key: number): number {
-    const chunk =
-      this.pinnedChunkCount < this.chunksCount * MAX_SLAB_FRACTION_PER_USE
-        ? this.takeFreeOrEvictedChunk()
-        : NO_CHUNK
-    if (chunk === NO_CHUNK) this.allocationFailed = true
-    else {
+    const chunk = this.takeChunk(this.pinnedChunkCount)
+    if (chunk !== NO_CHUNK) {
       this.cacheOwnerByChunk[chunk] = owner
       this.cacheKeyByChunk[chunk] = key
       this.pinCountByChunk[chunk] = 1
-      this.evictFirstFlagByChunk[chunk] = 0
+      this.spareFlagByChunk[chunk] = 0
       this.pinnedChunkCount++
     }
     return chunk
@@ -123,8 +103,8 @@ export class MemorySlab {
   pinChunk(chunk: number): void {
     if (this.pinCountByChunk[chunk]!++ > 0) return
     this.pinnedChunkCount++
-    this.removeFromLru(chunk)
-    this.evictFirstFlagByChunk[chunk] = 1
+    this.lruOf(chunk).delete(chunk)
+    this.spareFlagByChunk[chunk] = 1
   }
 
   /** Unpins a chunk after a socket write or disk read has finished with it. */
@@ -139,27 +119,32 @@ export class MemorySlab {
   removeChunkFromCache(chunk: number): void {
     this.cacheOwnerByChunk[chunk] = null
     if (this.pinCountByChunk[chunk]! > 0) return
-    this.removeFromLru(chunk)
+    this.lruOf(chunk).delete(chunk)
     this.returnToFreeList(chunk)
   }
 
-  private takeFreeOrEvictedChunk(): number {
-    if (this.freeChunkCount > 0) return this.freeChunkStack[--this.freeChunkCount]!
-    const [first, second] = [this.lruNext[this.chunksCount + 1]!, this.lruNext[this.chunksCount]!]
-    const chunk = first < this.chunksCount ? first : second
-    if (chunk === this.chunksCount) return NO_CHUNK
-    this.evictFromCache(chunk)
+  /** Takes a free chunk, or evicts one, for a use that already has `usedCount` chunks. */
+  private takeChunk(usedCount: number): number {
+    if (usedCount < this.chunksCount * MAX_SLAB_FRACTION_PER_USE) {
+      const chunk =
+        this.freeChunkStack.pop() ?? this.evictOldest(this.spareChunks) ?? this.evictOldest(this.unsentChunks)
+      if (chunk !== undefined) return chunk
+    }
+    this.allocationFailed = true
+    return NO_CHUNK
+  }
+
+  private evictOldest(chunks: Set<number>): number | undefined {
+    const [chunk] = chunks
+    if (chunk === undefined) return undefined
+    chunks.delete(chunk)
+    this.cacheOwnerByChunk[chunk]!.evictFromCache(this.cacheKeyByChunk[chunk]!)
+    this.cacheOwnerByChunk[chunk] = null
     return chunk
   }
 
-  private evictFromCache(chunk: number): void {
-    this.removeFromLru(chunk)
-    this.cacheOwnerByChunk[chunk]!.evictFromCache(this.cacheKeyByChunk[chunk]!)
-    this.cacheOwnerByChunk[chunk] = null
-  }
-
   private returnToFreeList(chunk: number): void {
-    this.freeChunkStack[this.freeChunkCount++] = chunk
+    this.freeChunkStack.push(chunk)
     this.notifyMemoryAvailable()
   }
 
@@ -169,24 +154,13 @@ export class MemorySlab {
     queueMicrotask(this.onMemoryAvailable)
   }
 
-  private addToLru(chunk: number): void {
-    const ring = this.chunksCount + this.evictFirstFlagByChunk[chunk]!
-    const last = this.lruPrevious[ring]!
-    this.lruNext[last] = this.lruPrevious[ring] = chunk
-    this.lruPrevious[chunk] = last
-    this.lruNext[chunk] = ring
-    if (this.evictFirstFlagByChunk[chunk] === 1 && ++this.evictFirstChunkCount > MAX_EVICT_FIRST_CHUNKS) {
-      const oldest = this.lruNext[ring]!
-      this.evictFromCache(oldest)
-      this.returnToFreeList(oldest)
-    }
-    this.notifyMemoryAvailable()
+  private lruOf(chunk: number): Set<number> {
+    return this.spareFlagByChunk[chunk] ? this.spareChunks : this.unsentChunks
   }
 
-  private removeFromLru(chunk: number): void {
-    if (this.evictFirstFlagByChunk[chunk] === 1) this.evictFirstChunkCount--
-    const [before, after] = [this.lruPrevious[chunk]!, this.lruNext[chunk]!]
-    this.lruNext[before] = after
-    this.lruPrevious[after] = before
+  private addToLru(chunk: number): void {
+    this.lruOf(chunk).add(chunk)
+    if (this.spareChunks.size > MAX_SPARE_CHUNKS) this.returnToFreeList(this.evictOldest(this.spareChunks)!)
+    this.notifyMemoryAvailable()
   }
 }

@@ -37,10 +37,8 @@ export async function hashPieces(options: HashPiecesOptions): Promise<void> {
   await Promise.all(Array.from({ length: options.hashPool.maxThreads + 1 }, worker))
 }
 
-type ConsecutivePieces = { readonly firstPiece: number; readonly pieceCount: number }
-
 /** Groups the pieces into runs of consecutive pieces, one run per hash job. */
-function* consecutivePieceRuns({ fileSet, pieceIndexes }: HashPiecesOptions): Generator<ConsecutivePieces> {
+function* consecutivePieceRuns({ fileSet, pieceIndexes }: HashPiecesOptions) {
   const { pieceLengthBytes } = fileSet.layout.contents
   const maxCount = Math.max(1, Math.floor(TARGET_JOB_BYTES / pieceLengthBytes))
   for (let i = 0; i < pieceIndexes.length; ) {

@@ -13,6 +13,7 @@ import { type HashInputChunks, hashLeaves, optimalLaneCount } from './hashing/mu
 const SHA1_BYTES = 20
 
 export type PieceDigest = {
+  /** In a v2-only torrent, each update but the last must be a multiple of 16 KiB. */
   update(bytes: Uint8Array): void
   /**
    * Verifies a piece that is entirely in memory, given as whole chunks. This is faster than `update`, so
@@ -108,26 +109,10 @@ function sha1Digest(expected: Uint8Array, batcher: HashBatcher): PieceDigest {
 /** Returns a digest for a v2 piece (BEP 52). `expected` is called only after all data has been hashed. */
 export function merkleDigest(expected: () => ExpectedMerkleRoot | Promise<ExpectedMerkleRoot>): PieceDigest {
   const leaves: Uint8Array[] = []
-  /** Hash state of the current leaf if only part of it has arrived. */
-  let partialLeaf: Hash | null = null
-  let partialLeafBytes = 0
   return {
     verifyInMemory: null,
-    update(bytes) {
-      const fullLeafBytes = partialLeafBytes > 0 ? 0 : bytes.length - (bytes.length % LEAF_BYTES)
-      if (fullLeafBytes > 0) leaves.push(hashLeaves(bytes.subarray(0, fullLeafBytes)))
-      for (let at = fullLeafBytes; at < bytes.length; ) {
-        const part = bytes.subarray(at, at + LEAF_BYTES - partialLeafBytes)
-        at += part.length
-        partialLeaf = (partialLeaf ?? createHash('sha256')).update(part)
-        partialLeafBytes = (partialLeafBytes + part.length) % LEAF_BYTES
-        if (partialLeafBytes > 0) continue
-        leaves.push(partialLeaf.digest())
-        partialLeaf = null
-      }
-    },
+    update: (bytes) => void leaves.push(hashLeaves(bytes)),
     async matchesExpectedHash() {
-      if (partialLeaf !== null) leaves.push(partialLeaf.digest())
       const expectedHash = await expected()
       return (
         expectedHash !== null &&

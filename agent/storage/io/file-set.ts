@@ -166,19 +166,23 @@ export class TorrentFileSet {
     const { fileHandles } = this.resources
     const ranges = this.layout.splitRangeByFile(offsetBytes, lengthBytes)
     const bySize = ranges.toSorted((a, b) => b.lengthBytes - a.lengthBytes)
-    const sources = new Map<FileRange, Pick<HashInputRange, 'descriptorOrBytes' | 'offsetBytes'>>()
+    const sources = new Map<FileRange, HashInputRange>()
     for (const range of bySize.splice(fileHandles.maxFilesPerReservation)) {
       const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
       const bytes = new Uint8Array(range.lengthBytes)
       await this.readFile(file, offsetInStorageFile, [bytes])
-      sources.set(range, { descriptorOrBytes: bytes, offsetBytes: 0 })
+      sources.set(range, { descriptorOrBytes: bytes, offsetBytes: 0, lengthBytes: bytes.length })
     }
     const openFrom = (index: number): Promise<T> => {
       const range = bySize[index]
       if (range === undefined) return work(hashInputWithZeroGaps(ranges, sources, lengthBytes))
       const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
       return this.fileGuard.withFileOpenForReading(file, ({ fd }) => {
-        sources.set(range, { descriptorOrBytes: fd, offsetBytes: offsetInStorageFile })
+        sources.set(range, {
+          descriptorOrBytes: fd,
+          offsetBytes: offsetInStorageFile,
+          lengthBytes: range.lengthBytes,
+        })
         return openFrom(index + 1)
       })
     }
@@ -267,10 +271,7 @@ export class TorrentFileSet {
   }
 
   /** Returns the file that stores a range, which may be the parts file, and the offset in it. */
-  private storageLocationOfRange({ fileIndex, offsetInFile }: FileRange): {
-    file: number
-    offsetInStorageFile: number
-  } {
+  private storageLocationOfRange({ fileIndex, offsetInFile }: FileRange) {
     if (!this.skippedFiles.has(fileIndex)) return { file: fileIndex, offsetInStorageFile: offsetInFile }
     return {
       file: this.fileGuard.ledger.partsFileIndex,
@@ -282,7 +283,7 @@ export class TorrentFileSet {
 /** Converts file ranges to the parts of a hash job, with zeros for the gaps between the files. */
 function hashInputWithZeroGaps(
   ranges: readonly FileRange[],
-  sources: ReadonlyMap<FileRange, Pick<HashInputRange, 'descriptorOrBytes' | 'offsetBytes'>>,
+  sources: ReadonlyMap<FileRange, HashInputRange>,
   lengthBytes: number,
 ): HashInputRange[] {
   const parts: HashInputRange[] = []
@@ -292,7 +293,7 @@ function hashInputWithZeroGaps(
   }
   for (const range of ranges) {
     zerosUpTo(range.offsetInRequestedRange)
-    parts.push({ ...sources.get(range)!, lengthBytes: range.lengthBytes })
+    parts.push(sources.get(range)!)
     end = range.offsetInRequestedRange + range.lengthBytes
   }
   zerosUpTo(lengthBytes)

@@ -63,7 +63,6 @@ export class PieceBuffers {
   private readonly memorySlab: MemorySlab
   private readonly backend: PieceBackend
   private readonly partialPieces = new Map<number, PartialPiece>()
-  private lastUsedPiece: PartialPiece | null = null
   /**
    * Unfinished writes of discarded pieces. The next attempt at such a piece queues its writes behind them.
    */
@@ -82,7 +81,7 @@ export class PieceBuffers {
    * `MemorySlab.onMemoryAvailable` is called once there is space.
    */
   slabOffsetOf(piece: number, begin: number): number {
-    const partial = this.lastUsedPiece?.piece === piece ? this.lastUsedPiece : this.getOrCreatePartial(piece)
+    const partial = this.getOrCreatePartial(piece)
     const index = Math.floor(begin / CHUNK_BYTES)
     let chunk = partial.slabChunkIndexes[index]!
     if (chunk === NO_CHUNK) {
@@ -247,14 +246,12 @@ export class PieceBuffers {
       }
       this.partialPieces.set(piece, partial)
     }
-    this.lastUsedPiece = partial
     return partial
   }
 
   private stopTrackingPiece(partial: PartialPiece): void {
     partial.isVerifyingOrDiscarded = true
     this.partialPieces.delete(partial.piece)
-    if (this.lastUsedPiece === partial) this.lastUsedPiece = null
   }
 
   /** True if every block of the chunk is in memory. */
@@ -295,8 +292,7 @@ export class PieceBuffers {
       const begin = partial.hashedChunkCount * CHUNK_BYTES
       const run = scratch.subarray(0, Math.min(scratch.length, partial.lengthBytes - begin))
       await this.backend.read(partial.piece, begin, [run])
-      for (let at = 0; at < run.length; at += CHUNK_BYTES)
-        partial.digest.update(run.subarray(at, at + CHUNK_BYTES))
+      partial.digest.update(run)
       partial.hashedChunkCount += Math.ceil(run.length / CHUNK_BYTES)
     }
   }
@@ -308,12 +304,10 @@ export class PieceBuffers {
     for (const [block, state] of partial.blockFlags.entries()) {
       const begin = block * BLOCK_BYTES
       const length = Math.min(BLOCK_BYTES, partial.lengthBytes - begin)
-      let bytes: Uint8Array = scratch.subarray(0, length)
-      if ((state & BLOCK_FLAG_IN_MEMORY) !== 0) {
-        const from = begin % CHUNK_BYTES
-        bytes = this.chunkView(partial, Math.floor(begin / CHUNK_BYTES)).subarray(from, from + length)
-      } else await this.backend.read(partial.piece, begin, [bytes])
-      hashes.set(this.backend.hashBlock(bytes), block * BLOCK_HASH_BYTES)
+      const isInMemory = (state & BLOCK_FLAG_IN_MEMORY) !== 0
+      const views = isInMemory ? this.blockViews(partial, block, block + 1) : [scratch.subarray(0, length)]
+      if (!isInMemory) await this.backend.read(partial.piece, begin, views)
+      hashes.set(this.backend.hashBlock(views[0]!), block * BLOCK_HASH_BYTES)
     }
     return hashes
   }

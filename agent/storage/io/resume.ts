@@ -69,10 +69,7 @@ export function decodeResumeData(contents: Contents, bytes: Uint8Array): ResumeD
   if (all.readUInt32BE(MAGIC.length) !== crc32(body)) return null
   const decoded = decode(body, BENCODE_LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
-  return parseResumeFields(contents, decoded.value)
-}
-
-function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencode>): ResumeData | null {
+  const state: ReadonlyMap<string, Bencode> = decoded.value
   const [torrent, have] = [state.get('torrent'), state.get('have')]
   // `marks`, `aside` and `unproven` are the keys of version 0.5.0.
   const stats = state.get('stats') ?? state.get('marks')

@@ -39,12 +39,11 @@ export class HashBatcher {
   sha1(parts: HashInputChunks): Promise<Uint8Array> {
     return new Promise((resolve) => {
       const lengthBytes = totalBytesOf(parts)
-      const batch = this.pendingBatches.get(lengthBytes) ?? {
+      const batch = this.pendingBatches.getOrInsert(lengthBytes, {
         pieces: [],
         digestCallbacks: [],
         grewSinceLastTick: false,
-      }
-      this.pendingBatches.set(lengthBytes, batch)
+      })
       batch.grewSinceLastTick = this.flushTimer !== null
       batch.digestCallbacks.push(resolve)
       const fit = this.trackRateAndCheckIfHigh(lengthBytes)

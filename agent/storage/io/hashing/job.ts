@@ -76,19 +76,16 @@ function hashBatch(
   kind: HashKind,
   into: readonly Uint8Array[],
 ): void {
-  const found: { readonly bytes: Buffer; readonly into: Uint8Array }[] = []
+  const found = new Map<Uint8Array, Buffer[]>()
   for (const i of into.keys()) {
     const bytes = batchBuffer.subarray(i * lengthBytes, (i + 1) * lengthBytes)
     if (!reader.tryReadNext(bytes)) continue
     if (kind === 'both') writeMerkleRoot(hashLeaves(bytes.subarray(0, reader.lastReadDataBytes)), into[i]!)
     if (isAllZeros(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
-    else found.push({ bytes, into: into[i]! })
+    else found.set(into[i]!, [bytes])
   }
-  const digests = hashMany(
-    'sha1',
-    found.map(({ bytes }) => [bytes]),
-  )
-  for (const [i, sum] of digests.entries()) found[i]!.into.set(sum)
+  const digests = hashMany('sha1', [...found.values()])
+  for (const output of found.keys()) output.set(digests.shift()!)
 }
 
 /** True if all bytes are zero. Real data usually fails the comparison in the first bytes. */

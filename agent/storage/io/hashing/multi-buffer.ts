@@ -107,7 +107,7 @@ export async function hashManyAsync(
   const hasher = (idleHashers.pop() ?? new MultiBufferHash()).begin(name, inputs)
   for (let bytes = hasher.prepareContiguousBytes(); bytes > 0; bytes = hasher.prepareContiguousBytes())
     if (bytes < MIN_BYTES_FOR_THREAD_POOL) hasher.hashPreparedRange()
-    else await hasher.hashPreparedRangeAsync()
+    else await hasher.hashPreparedRange(true)
   return hasher.finishAndGetDigests()
 }
 
@@ -169,19 +169,13 @@ class MultiBufferHash {
     return bytes
   }
 
-  hashPreparedRange(): void {
-    nativeBindings!.multiBlockFunctions[this.algorithm](
+  hashPreparedRange(inThreadPool = false): unknown {
+    const native = nativeBindings!.multiBlockFunctions[this.algorithm]
+    const fourLaneGroupCount = this.laneReaders.length > MAX_LANES / 2 ? 2 : 1
+    return (inThreadPool ? native.inThreadPool : native)(
       this.stateAddress,
       this.descriptorsAddress,
-      this.fourLaneGroupCount,
-    )
-  }
-
-  hashPreparedRangeAsync(): Promise<unknown> {
-    return nativeBindings!.multiBlockFunctions[this.algorithm].inThreadPool(
-      this.stateAddress,
-      this.descriptorsAddress,
-      this.fourLaneGroupCount,
+      fourLaneGroupCount,
     )
   }
 
@@ -198,10 +192,6 @@ class MultiBufferHash {
     this.hashPreparedRange()
     idleHashers.push(this)
     return this.laneReaders.splice(0).map((_, lane) => this.digestOfLane(lane))
-  }
-
-  private get fourLaneGroupCount(): number {
-    return this.laneReaders.length > MAX_LANES / 2 ? 2 : 1
   }
 
   private setDescriptor(lane: number, address: number, blocks: number): void {
