@@ -11,7 +11,7 @@ export const WORDS_PER_FILE = 8
 
 /**
  * The part of a file's metadata that the resume data stores to detect changes. It is a view of an array that
- * many files can share. As fields, the words would take four times the memory, and be slow to send to threads.
+ * many files can share. Fields would take four times the memory, and be slow to send to threads.
  */
 export class FileStatSnapshot {
   private readonly words: BigInt64Array

@@ -33,7 +33,7 @@ export class MemorySlab {
   private readonly cacheOwnerByChunk: (ChunkOwner | null)[]
   private readonly cacheKeyByChunk: Float64Array
   private readonly pinCountByChunk: Int32Array
-  /** The cached chunks that no socket is reading, oldest first. Spare chunks are evicted before unsent ones. */
+  /** The cached chunks that no socket is reading, oldest first. Spare chunks are evicted first. */
   private readonly spareChunks = new Set<number>()
   private readonly unsentChunks = new Set<number>()
   /** 1 for each cached chunk that was already sent, or downloaded and not yet requested. */
