@@ -9,9 +9,10 @@
 import { constants } from 'node:fs'
 import { copyFile, link, mkdir, open, readdir, rename, rm, rmdir, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
+import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
 import { fsyncDirectory } from '../../storage/fs/atomic-write.ts'
-import { exists, sameInode, statRegularFile } from '../../storage/fs/file-state.ts'
+import { exists, sameInode, statRegularFile, statRegularFiles } from '../../storage/fs/file-state.ts'
 import { requireFreeSpace } from '../../storage/fs/free-space.ts'
 import { makeFolder, makePrivateFolder } from '../../storage/fs/state-files.ts'
 import { preferredFilePaths } from '../../storage/ownership/place.ts'
@@ -110,14 +111,18 @@ export class DatasetFiles {
     const [final, temporary] = [join(this.visibleDir, infoHash), join(this.storeDir, 'new')]
     const isVisible = await exists(final)
     await removeTree(temporary)
-    const changedDirs = new Set<string>()
-    for (const { path, storedAt } of files) {
+    // A file system commits concurrent syncs together.
+    const missing = await mapConcurrently(files, async ({ path, storedAt }) => {
       const target = join(isVisible ? final : temporary, path)
-      const [stored, shown] = await Promise.all([statRegularFile(storedAt), statRegularFile(target)])
-      if (stored !== null && shown !== null && sameInode(stored, shown)) continue
+      const [stored, shown] = isVisible ? await statRegularFiles([storedAt, target]) : []
+      if (stored && shown && sameInode(stored, shown)) return []
       await using handle = await open(storedAt, 'r')
       await handle.sync()
-      await makeFolder(dirname(target))
+      return [{ storedAt, target }]
+    })
+    const changedDirs = new Set<string>()
+    for (const { storedAt, target } of missing.flat()) {
+      if (!changedDirs.has(dirname(target))) await makeFolder(dirname(target))
       await link(storedAt, isVisible ? temporary : target)
       if (isVisible) await rename(temporary, target)
       changedDirs.add(dirname(target))

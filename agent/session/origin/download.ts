@@ -119,7 +119,7 @@ export class Download {
       }
     }
     // A failed write may have left a part of its bytes.
-    await onDisk(handle.truncate(this.writtenBytes))
+    if (this.furthestBytes > 0) await onDisk(handle.truncate(this.writtenBytes))
     const buffer = Buffer.allocUnsafe(
       range.end - range.start < WRITE_BYTES ? range.end - range.start : WRITE_BYTES,
     )

@@ -98,6 +98,19 @@ test('an unavailable publisher is replaced after the delay, and is told to stop 
   assert.partialDeepStrictEqual(commands, [{ agent: 'a', spec: { fetchId: null } }])
 })
 
+test('a publisher that has worked for long may be unavailable for longer, up to two minutes', () => {
+  for (const [workedMs, delayMs] of [
+    [100_000, 50_000],
+    [3_600_000, 120_000],
+  ] as const) {
+    const run = new Reconciles(NEW_TORRENT)
+    run.plan(0, agent('a'), agent('b'))
+    run.plan(workedMs, unavailable('a'), agent('b'))
+    assert.deepEqual(fetchersOf(run.plan(delayMs - 1000, unavailable('a'), agent('b'))), [])
+    assert.deepEqual(fetchersOf(run.plan(1000, unavailable('a'), agent('b'))), ['b'])
+  }
+})
+
 test('the origin is asked again only if no complete copy is available and the swarm has stalled', () => {
   const run = new Reconciles(PUBLISHED)
   for (const agents of [

@@ -8,6 +8,11 @@ import { revisionOf } from './source.ts'
 
 /** Another agent fetches if the publisher, or every complete copy, has been unavailable for this long. */
 export const TAKEOVER_DELAY_MS = 20_000
+/**
+ * A publisher gets half the time that it has worked, if that is longer, up to this limit. A takeover loses
+ * that work, and creating a torrent of many files can keep an agent from responding.
+ */
+const MAX_TAKEOVER_DELAY_MS = 120_000
 const FIRST_RETRY_DELAY_MS = 5000
 const MAX_RETRY_DELAY_MS = 300_000
 /** A wrong digest rarely corrects itself, and each attempt costs a whole download. */
@@ -150,5 +155,8 @@ function isReplacementDue(
   if (publisher!.retryTime !== undefined)
     return nowMs >= Date.parse(publisher!.retryTime) || metadata.generation !== status?.observedGeneration
   if (!agents.some(({ name, isSelected }) => name === publisher!.name && isSelected)) return true
-  return unavailableSince !== undefined && nowMs - Date.parse(unavailableSince) >= TAKEOVER_DELAY_MS
+  if (unavailableSince === undefined) return false
+  const sinceMs = Date.parse(unavailableSince)
+  const earnedMs = Math.min(MAX_TAKEOVER_DELAY_MS, (sinceMs - Date.parse(publisher!.startTime)) / 2)
+  return nowMs - sinceMs >= Math.max(TAKEOVER_DELAY_MS, earnedMs)
 }
