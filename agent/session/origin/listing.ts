@@ -50,6 +50,8 @@ export async function listRepository(client: OriginClient, repository: string, o
         throw invalid(`it has more than ${formatNumber(MAX_FILES_PER_SOURCE)} files; select fewer`)
     }
   } catch (error) {
+    if (error instanceof OriginError && error.reason === 'OriginUnreachable')
+      throw new OriginError(error.reason, `${repository}: ${error.message}`)
     if (error instanceof OriginError || (error as Error).name === 'AbortError') throw error
     throw invalid(`the listing is invalid: ${(error as Error).message.split('\n')[0]}; check the endpoint`)
   }

@@ -63,7 +63,12 @@ test('`publish` takes the selected files of a repository into a new folder', asy
   // The user has named the Hub, but not the internal address to which it redirects.
   await assert.rejects(client.request(command), /\.bin: .*loopback/)
   await assert.rejects(client.request({ ...command, include: ['*.txt'] }), /select none of its 6 files/)
-  await assert.rejects(client.request({ ...command, path: 'hf://acme/model@typo' }), /HTTP status 404/)
+  await assert.rejects(
+    client.request({ ...command, path: 'hf://acme/model@typo' }),
+    /model@typo: .*HTTP status 404/,
+  )
+  const accessKey = { accessKeyId: 'id', secretAccessKey: '' }
+  await assert.rejects(client.request({ ...command, accessKey }), /set AWS_SECRET_ACCESS_KEY/)
   await assert.rejects(client.request({ ...command, path: 'hf://model' }), /must be hf:\/\/OWNER/)
   const { commit } = await client.request({ ...command, include: ['*.json', '.git*'], exclude: ['onnx'] })
   assert.equal(commit, HUB_COMMIT)

@@ -38,7 +38,7 @@ export const originOptionsSchema = v.strictObject({
   accessKey: v.optional(
     v.strictObject({
       accessKeyId: authorizationSchema,
-      secretAccessKey: authorizationSchema,
+      secretAccessKey: v.pipe(v.string(), v.nonEmpty('set AWS_SECRET_ACCESS_KEY too'), authorizationSchema),
       sessionToken: v.optional(authorizationSchema),
     }),
   ),
