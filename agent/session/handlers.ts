@@ -87,8 +87,10 @@ export class CommandHandler implements ControlledAgent {
     return this.session.torrentRows()
   }
 
+  /** Finds a hybrid torrent by either of its info-hashes, truncated to 40 hex digits. */
   findTorrentRow(infoHash: string): TorrentRow | undefined {
-    return this.session.torrents.get(infoHash)?.toStatusRow()
+    const { torrents, indexes } = this.session
+    return (torrents.get(infoHash) ?? indexes.hybrids.get(infoHash))?.toStatusRow()
   }
 
   /** Returns the row with its paths as the user spelled them. Tools compare paths as text. */

@@ -105,13 +105,13 @@ export class Session {
     const summaries = await recordStore.loadSummaries()
     for (const record of all) {
       const summary = summaries[record.infoHash]
-      const isCurrent = summary?.addedAt === record.addedAt && summary.seedingSeconds >= record.seedingSeconds
-      const { outline, ...times } = isCurrent ? summary : {}
+      const lead = summary?.addedAt === record.addedAt ? summary.seedingSeconds - record.seedingSeconds : -1
+      const { outline, ...times } = lead >= 0 ? summary! : {}
       let entry: TorrentHandle | undefined
       try {
         const bytes = outline ? null : await recordStore.readTorrentFile(record.infoHash)
         entry = new TorrentHandle(
-          { ...record, ...times, ...overrides },
+          { ...record, ...(lead > 0 && times), ...overrides },
           bytes ? readStoredMetadata(bytes) : outline,
           this.context,
           this.indexes,

@@ -187,8 +187,9 @@ export class TorrentHandle {
     const { infoHash, infoHashV2 } = this.record
     const v1 = infoHashV2 === null ? infoHash : (this.loadedContents?.infoHashV1?.toHex() ?? infoHash)
     for (const key of [v1, infoHashV2?.slice(0, infoHash.length) ?? infoHash])
-      if (this.isStoppedPermanently) hybrids.delete(key)
-      else if (key !== infoHash) hybrids.set(key, this)
+      if (key === infoHash) continue
+      else if (this.isStoppedPermanently) hybrids.delete(key)
+      else hybrids.set(key, this)
   }
 
   /** The phase that handles peers. */
@@ -296,6 +297,7 @@ export class TorrentHandle {
       this.record.completedAt !== null &&
       this.record.completedEvent !== 'waiting' &&
       !this.hasTemporaryPaths &&
+      this.record.previousFolders.length === 0 &&
       // Waking would hash a dataset again after each pod that has linked its files.
       this.record.datasetRole === null &&
       // The agent keeps dialing a pinned peer.
@@ -430,7 +432,8 @@ export class TorrentHandle {
     this.finalMoveError = null
     this.hasHookFailed = false
     if (this.record.paused) this.activity.resetIdleTime(this.context.now())
-    return this.updateRecord({ paused: false, untilMetadata: false, stoppedByGoal: false, forced })
+    const times = this.activity.fieldsToSave(this.context.now())
+    return this.updateRecord({ ...times, paused: false, untilMetadata: false, stoppedByGoal: false, forced })
   }
 
   /**
@@ -578,8 +581,11 @@ export class TorrentHandle {
     isAutomatic: boolean,
   ): Promise<KeptFile[]> {
     const previousFolders = [...new Set([...this.record.previousFolders, this.record.folder])]
-    const onPlanned = () =>
-      this.updateRecord({ folder, previousFolders, finalFolder: isAutomatic ? folder : null })
+    const onPlanned = async (): Promise<void> => {
+      // An update applies even if it is not saved. On a full disk, this fails before the folder changes.
+      await this.updateRecord({})
+      await this.updateRecord({ folder, previousFolders, finalFolder: isAutomatic ? folder : null })
+    }
     const kept = await files.move(folder, operation, onPlanned, isAutomatic)
     this.finalMoveError = null
     await this.updateRecord({ previousFolders: [], finalFolder: null })
@@ -776,12 +782,14 @@ export class TorrentHandle {
     } catch (error) {
       if (!files.ledger.hasFinalPaths) files.ledger.files = []
       await this.close()
-      if (operation.signal.aborted) this.pendingRecheck ??= pendingRecheck
-      else if (error instanceof DataUnavailableError) {
+      const { aborted } = operation.signal
+      // Nothing else records that published files have failed their hashes.
+      if (aborted || this.record.published) this.pendingRecheck ??= pendingRecheck
+      if (error instanceof DataUnavailableError && !aborted) {
         const { missingOrChangedPaths: paths, fileStatsAtCheckStart } = error
         const fingerprintAtFailure = await fileMetadataFingerprint(paths, fileStatsAtCheckStart)
         this.markFailed(error, { unavailableFiles: { paths, fingerprintAtFailure } })
-      } else this.markFailed(new Error(describeDiskError(error as Error)))
+      } else if (!aborted) this.markFailed(new Error(describeDiskError(error as Error)))
     }
     files.ledger.wasInterrupted = false
     if (previous.kind === 'metadata') this.context.peerManager.stopMetadataDownload(previous.download)
@@ -993,7 +1001,11 @@ export class TorrentHandle {
       this.throwIfInDataset('select files of')
       if (contents === null) throw metadataUnknownError()
       const updated = withFilePriorityChanges(contents, this.record.files, files)
-      await this.updateRecord({ files: updated })
+      // A small file can be complete at once, because its pieces came with its neighbors.
+      const addsFile = this.fileManager!.ledger.files.some(
+        ({ role }, file) => role === 'none' && this.record.files[file] === 'skip' && updated[file] !== 'skip',
+      )
+      await this.updateRecord({ files: updated, ...(addsFile && { completedAt: null }) })
       // If missing files stopped the torrent, retry it: the new priorities may skip those files.
       if (this.unavailableFiles !== null) this.restart()
       await runningTorrent
@@ -1002,6 +1014,7 @@ export class TorrentHandle {
           throw new CommandError('impossible', error.message)
         })
       await this.resetCompletionIfIncomplete()
+      if (addsFile) this.runningTorrent?.reportIfComplete()
     }
     if (sequential !== undefined) {
       runningTorrent?.handleEvent({ kind: 'sequential', enabled: sequential })

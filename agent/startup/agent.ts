@@ -120,11 +120,12 @@ export async function openSession(
 
   const boundary = directoryBoundaryOf(context)
   await boundary.load(join(dataDir, 'mount-points'))
-  const downloadDir = resolve(config.downloadDir)
-  await boundary.requireDisk(boundary.realDirOf(downloadDir)).then(
-    () => makeFolder(downloadDir),
-    ({ message }: Error) => log.warn(message),
-  )
+  for (const dir of [config.downloadDir, config.incompleteDir])
+    if (dir !== null)
+      await boundary.requireDisk(boundary.realDirOf(resolve(dir))).then(
+        () => makeFolder(dir),
+        ({ message }: Error) => log.warn(message),
+      )
   const allowedPaths = new AllowedPaths(boundary)
   const settingsStore = await SettingsStore.load(config, allowedPaths, log)
   const { listenPort, dht, encryption } = settingsStore.settings
@@ -217,7 +218,6 @@ const allowedDirectories = ({
  */
 async function createAndCheckPublishDir(path: string, config: AgentConfig): Promise<string> {
   await makeFolder(path)
-  if (config.incompleteDir !== null) await makeFolder(config.incompleteDir)
   const folder = await realpath(path)
   const reservedDirs = {
     'data-dir': config.dataDir,

@@ -45,6 +45,8 @@ const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) =>
     disk.fill()
     await f.restartAgent(config)
     assert.equal((await f.waitUntilChecked(other)).state, 'seeding')
+    await assert.rejects(f.move(other, 'moved'), /cannot save the state/)
+    await f.assertComplete(other)
     await f.connectSeeder(waiting)
     assert.ok((await f.waitForState(waiting, isDiskFull)).problem!.includes(config.dataDir))
     assert.equal((await f.removeWithData(large))?.deleted, 1)
@@ -125,6 +127,16 @@ const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) =>
     for (const torrent of [beforeRestart!, afterRestart!]) await f.waitForState(torrent, 'downloading')
   },
 
+  async 'a removal reports the files that stay on a missing disk'(t, mountDisk) {
+    const f = await Fixture.createWithoutAgent(t)
+    const disk = mountDisk(t)
+    await f.restartAgent({ shareDirs: [disk.path] })
+    const torrent = singleFileTorrent()
+    await f.addAndDownload(torrent, { folder: disk.path })
+    disk.unmount()
+    assert.deepEqual((await f.removeWithData(torrent)).kept, [{ path: disk.path, reason: 'unreachable' }])
+  },
+
   async '`verify` makes the agent forget a disk that is gone for good'(t, mountDisk) {
     const f = await Fixture.createWithoutAgent(t)
     const disk = mountDisk(t)
@@ -175,6 +187,18 @@ for (const [name, mountDisk, options] of [
   describe(`on ${name}`, { ...options, concurrency: 4 }, () => {
     for (const [title, run] of Object.entries(CASES)) test(title, (t) => run(t, mountDisk))
   })
+
+test('a seed whose move has failed halfway does not look healthy', NEEDS_ROOT, async (t) => {
+  const f = await Fixture.createWithoutAgent(t)
+  const disk = mountExt4(t, 16, 32)
+  await f.restartAgent({ shareDirs: [disk.path] })
+  const torrent = manyFilesTorrent(50)
+  await f.addAndDownload(torrent)
+  await assert.rejects(f.move(torrent, disk.path))
+  assert.equal((await f.waitUntilChecked(torrent)).state, 'failed')
+  await f.move(torrent, '.')
+  await f.assertComplete(torrent)
+})
 
 test('small files continue when a disk has free inodes again', NEEDS_ROOT, async (t) => {
   const f = await Fixture.createWithoutAgent(t)

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { glob, mkdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
+import { cp, glob, mkdir, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -12,6 +12,7 @@ import type { Session } from '../session/session.ts'
 import { parseMagnetLink, readTorrent } from '../session/sources.ts'
 import { TorrentHandle } from '../session/torrent-handle.ts'
 import type { AgentConfig } from '../startup/options.ts'
+import { copyWithUserEdit, Fixture } from './ownership.case.ts'
 import { isSeeding, makeTempDir, startTestAgent, startTestSession } from './running-agent.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
 
@@ -181,6 +182,75 @@ test('a dormant torrent needs its .torrent file only to wake, and can be removed
   await session.pause([handle])
   await session.remove([handle], false)
   assert.deepEqual(await readFile(path), data)
+})
+
+test("a dormant torrent's damaged .torrent file does not fail another torrent of its length", async (t) => {
+  const beforeRestart = async (path: string) => {
+    for await (const file of glob(join(path, '../../**/*.torrent'))) await writeFile(file, 'damaged')
+  }
+  const { session, handle, data } = await startDormantSeed(t, { beforeRestart })
+  const source = readTorrent(testTorrent('film', randomBytes(data.length)).torrentFileBytes)
+  const folder = join(handle.record.folder, 'other')
+  const other = session.requireTorrent((await session.add(source, { folder })).infoHash)
+  await other.startOrStopAsConfigured()
+  assert.equal(other.toStatusRow().problem, null)
+})
+
+test('summaries with a changed bit are ignored', async (t) => {
+  const { session, dir, stop } = await startLibrary(t, 1)
+  await stop()
+  const { recordStore } = session.context
+  const path = (await Array.fromAsync(glob(join(dir, 'data/summaries*'))))[0]!
+  const [bytes, summaries] = [await readFile(path), await recordStore.loadSummaries()]
+  assert.equal(Object.keys(summaries).length, 1)
+  for (const [i, byte] of bytes.entries()) {
+    await writeFile(path, Uint8Array.from(bytes).with(i, byte ^ 1))
+    const loaded = await recordStore.loadSummaries()
+    if (Object.keys(loaded).length > 0) assert.deepEqual(loaded, summaries)
+  }
+})
+
+test('after a crash, the summaries do not restore the idle time that `resume` has reset', async (t) => {
+  const { session, dir, stop } = await startLibrary(t, 1)
+  const [handle] = [...session.torrents.values()]
+  const { infoHash, addedAt } = handle!.record
+  await session.pause([handle!])
+  await stop()
+  const times = { seedingSeconds: 900, idleSeconds: 900 }
+  await session.context.recordStore.save({ ...handle!.record, ...times })
+  await session.context.recordStore.saveSummaries({ [infoHash]: { addedAt, ...times } })
+  const resumed = (await startTestSession(dir)).session
+  await resumed.resume([resumed.requireTorrent(infoHash)])
+  const crashedDir = await makeTempDir(t)
+  for (const name of await readdir(join(dir, 'data')))
+    if (/^(torrents|summaries)/.test(name))
+      await cp(join(dir, 'data', name), join(crashedDir, 'data', name), { recursive: true })
+  const { activity } = (await startTestSession(crashedDir)).session.requireTorrent(infoHash)
+  assert.ok(activity.idleSeconds(Date.now()) < 900)
+})
+
+test('a published torrent that has failed `verify` does not become dormant', async (t) => {
+  const f = await Fixture.startWithFiles(t, { film: Buffer.alloc(3 * PIECE_BYTES) })
+  const torrent = await f.publishAndSeed('film')
+  await f.restartAgent()
+  f.writeFiles({ film: copyWithUserEdit(Buffer.alloc(3 * PIECE_BYTES)) })
+  assert.equal((await f.runAndWaitForCheck('verify', torrent)).state, 'failed')
+  await f.runAndWaitForCheck('pause', torrent)
+  assert.equal((await f.runAndWaitForCheck('resume', torrent)).state, 'failed')
+  await f.restartAgent()
+  assert.equal((await f.waitUntilChecked(torrent)).state, 'failed')
+  f.writeFiles({ film: Buffer.alloc(3 * PIECE_BYTES) })
+  await f.waitForState(torrent, 'seeding')
+})
+
+test('`resume` finishes a move that `pause` has interrupted', async (t) => {
+  const { session, handle, data } = await startDormantSeed(t)
+  const { folder } = handle.record
+  await session.pause([handle])
+  await handle.updateRecord({ folder: join(folder, 'new'), previousFolders: [folder] })
+  await session.resume([handle])
+  await handle.startOrStopAsConfigured()
+  assert.deepEqual(await readFile(join(folder, 'new/film')), data)
 })
 
 test('a dormant torrent reports all of its pieces', async (t) => {

@@ -11,6 +11,7 @@ import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { withTimeout } from '@skep/testing/harness/wait.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { AgentRequest } from '../commands/connection.ts'
 import { watchAgentState } from '../commands/watch.ts'
@@ -271,6 +272,30 @@ describe('directories and hooks', CONCURRENT_TEST_OPTIONS, () => {
       await f.fetchFromSeeder(torrent)
       assert.equal((await webhook.next()).sizeBytes, (file + 1) * PIECE_BYTES)
     }
+  })
+
+  test('the hook runs for a small file that is selected later, although its piece is there', async (t) => {
+    const [f, webhook] = [await Fixture.createWithoutAgent(t), await openWebhook(t)]
+    const torrent = testTorrent('show', Object.fromEntries([1, 2, 3].map((n) => [n, Buffer.alloc(10, n)])))
+    const select = (file: number, priority: 'skip' | 'normal') =>
+      f.client.request({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file, priority }] })
+    await f.restartAgent({ onComplete: webhook.url })
+    await f.addAndCheck(torrent)
+    for (const file of [1, 2]) await select(file, 'skip')
+    await f.fetchFromSeeder(torrent)
+    for (const file of [0, 1, 2]) {
+      if (file === 2) await f.runAndWaitForCheck('pause', torrent)
+      await select(file, 'normal')
+      await f.runAndWaitForCheck('resume', torrent)
+      assert.equal((await withTimeout('the hook', 30_000, webhook.next())).sizeBytes, (file + 1) * 10)
+      f.assertFileContent(torrent.files[file]!.path, torrent.files[file]!.data)
+    }
+  })
+
+  test('an incomplete directory that does not exist yet is created', async (t) => {
+    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
+    await f.restartAgent({ incompleteDir: join(f.baseDir, 'incomplete') })
+    assert.equal((await f.addAndCheck(torrent)).problem, null)
   })
 
   test("files without their directory replace nothing, and stay out of the agent's state", async (t) => {

@@ -231,3 +231,23 @@ test('parses multipart bodies with unquoted names and binary content, and reject
   assert.deepEqual([form.text('category'), form.text('e'), form.files.map(String)], ['é', '', ['\0\r\n--']])
   assert.throws(() => new Form('', 'multipart/form-data; boundary=b', body.subarray(0, -6)), /incomplete/)
 })
+
+test('finds a hybrid torrent by either hash, whichever it was added by', async (t) => {
+  const folder = await makeTempDir(t)
+  const [seed, { client, json }] = [await startTestAgent(folder), await startApi(t)]
+  for (const version of [1, 2]) {
+    const path = join(folder, 'files', `v${version}`)
+    writeFileSync(path, path)
+    const { infoHash } = await seed.client.request({ command: 'publish', path, version: 'hybrid' })
+    const { infoHashV2 } = await waitForTorrent(
+      seed.client,
+      (row) => row.infoHash === infoHash && isSeeding(row),
+    )
+    const topic = version === 1 ? `btih:${infoHash}` : `btmh:1220${infoHashV2}`
+    const source = { kind: 'magnet', magnet: `magnet:?xt=urn:${topic}&x.pe=${seed.peer}` } as const
+    const added = await client.request({ command: 'add', source })
+    await waitForTorrent(client, (row) => row.infoHash === added.infoHash && isSeeding(row))
+    for (const hashes of [infoHash, infoHashV2, `${infoHash}|${infoHashV2}`])
+      assert.equal((await json(`torrents/info?hashes=${hashes}`)).length, 1)
+  }
+})

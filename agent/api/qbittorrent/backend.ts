@@ -32,17 +32,11 @@ export class Backend {
     return (await this.agent.runCommand(read.command as never, () => {})) as never
   }
 
-  /**
-   * Returns the torrents with these hashes, without unknown ones. A hybrid torrent also matches its v2 hash.
-   */
+  /** Returns the torrents with these hashes, without unknown ones. */
   findRows(hashes: readonly string[]): TorrentRow[] {
     if (hashes.includes('all')) return [...this.agent.listTorrentRows()]
-    const wanted = new Set(hashes.map((hash) => hash.toLowerCase().slice(0, 40)))
-    const found = [...wanted].flatMap((hash) => this.agent.findTorrentRow(hash) ?? [])
-    if (found.length === wanted.size) return found
-    return [...this.agent.listTorrentRows()].filter(
-      ({ infoHash, infoHashV2 }) => wanted.has(infoHash) || wanted.has(infoHashV2?.slice(0, 40) ?? infoHash),
-    )
+    const rows = hashes.flatMap((hash) => this.agent.findTorrentRow(hash.toLowerCase().slice(0, 40)) ?? [])
+    return [...new Set(rows)]
   }
 
   /** Returns the torrents of the parameter `hashes`. */

@@ -93,7 +93,7 @@ export class TorrentListing {
     }
     const all = Array.from(agent.listTorrentRows(), (row) => this.lookUp(row))
     for (const hash of this.cache.size === all.length ? [] : this.cache.keys()) {
-      if (agent.findTorrentRow(hash) !== undefined) continue
+      if (agent.findTorrentRow(hash)?.infoHash === hash) continue
       this.cache.delete(hash)
       this.removals.push({ kind: 'torrents', name: hash, removedAt: this.rid + 1 })
     }

@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { gunzipSync, gzipSync } from 'node:zlib'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import { intern } from '@skep/runtime/intern.ts'
 import type { ContentLayout, FilePriority, KeptFile } from '@skep/wire/agent/control.ts'
@@ -227,6 +228,8 @@ type Summaries = Readonly<
 /** How long the files of a removed, unfinished download are remembered: 90 days. */
 const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
 const KEPT_FILES_PATH = '../kept-files.json'
+/** The checksum of gzip reveals damage. A wrong outline would make the torrent's ledger look invalid. */
+const SUMMARIES_PATH = '../summaries.json.gz'
 const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
 
 export class TorrentRecordStore {
@@ -282,13 +285,13 @@ export class TorrentRecordStore {
 
   /** Idle torrents need not rewrite their records for this, and a restart reads less for dormant ones. */
   saveSummaries(summaries: Summaries): Promise<void> {
-    return writeStateFile(join(this.folder, '../summaries.json'), JSON.stringify(summaries))
+    return writeStateFile(join(this.folder, SUMMARIES_PATH), gzipSync(JSON.stringify(summaries)))
   }
 
   /** Returns no summaries if the file is missing or damaged. */
   loadSummaries(): Promise<Summaries> {
-    return readFileIfExists(join(this.folder, '../summaries.json'))
-      .then((bytes) => JSON.parse(String(bytes)) ?? {})
+    return readFileIfExists(join(this.folder, SUMMARIES_PATH))
+      .then((bytes) => JSON.parse(String(gunzipSync(bytes!))))
       .catch(() => ({}))
   }
 

@@ -46,6 +46,11 @@ export class WriteBoundary {
     await this.resolveAllowedDirs()
   }
 
+  /** Returns the known mount points above `root` that have no disk now. */
+  missingDisksOf(root: string, mounted = listMountPoints()): string[] {
+    return this.knownDisks.filter((disk) => isWithin(root, disk) && !mounted.includes(disk))
+  }
+
   /**
    * Throws `DataUnavailableError` if `root` is on a known disk that is not mounted, so that files would fill
    * the parent file system. With `forgetsMissingDisk`, that disk is forgotten instead.
@@ -54,7 +59,7 @@ export class WriteBoundary {
     const mounted = listMountPoints()
     const dirs = [root, ...this.allowedDirs.map((dir) => this.realDirOf(dir))]
     const used = mounted.filter((disk) => dirs.some((dir) => isWithin(dir, disk) || isWithin(disk, dir)))
-    const missing = this.knownDisks.filter((disk) => isWithin(root, disk) && !mounted.includes(disk))
+    const missing = this.missingDisksOf(root, mounted)
     const before = this.knownDisks.join('\n')
     this.knownDisks = [...new Set([...this.knownDisks, ...used])].filter(
       (disk) => !(forgetsMissingDisk && missing.includes(disk)),
@@ -136,7 +141,7 @@ export class WriteBoundary {
     if ((await this.accessZoneOf(root, root)) === 'outside')
       throw errnoError(
         'EACCES',
-        `cannot create ${root}: a symbolic link leads out of the allowed directories`,
+        `cannot create ${root}: an allowed directory is missing, or a symbolic link leads out of it`,
       )
     await mkdir(root, { recursive: true })
   }

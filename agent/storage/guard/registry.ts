@@ -4,6 +4,7 @@
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
+import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import {
   directoryIdOf,
   type FileState,
@@ -240,7 +241,15 @@ export async function isSameDirectoryEntry(a: string, b: string, ...states: File
 /** True if two torrents have the same file lengths, piece length and piece hashes. */
 export function haveIdenticalContent(first: OwnershipLedger, second: OwnershipLedger): boolean {
   if (first.outline.lengthBytes !== second.outline.lengthBytes) return false
-  const [a, b] = [first.contents, second.contents]
+  try {
+    return haveEqualHashes(first.contents, second.contents)
+  } catch {
+    // A dormant torrent with an unreadable .torrent file must not make another one fail.
+    return false
+  }
+}
+
+function haveEqualHashes(a: Contents, b: Contents): boolean {
   const equal = (x: Uint8Array | null, y: Uint8Array | null): boolean =>
     x === null || y === null ? x === y : Buffer.compare(x, y) === 0
   // A hybrid torrent is verified by SHA-1 alone, so equal v2 roots do not prove equal data.

@@ -4,7 +4,7 @@ import { realpath } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { KeptFile } from '../../../lib/wire/agent/control.ts'
 import { directoryIdOf, type FileState, leadsThroughLink } from '../fs/file-state.ts'
-import { type FileLocation, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
+import { type FileLocation, isWritableRole } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
 import { firstPathComponent, type TorrentUsingFile } from '../guard/registry.ts'
 import { recoverInterruptedTransfers } from '../guard/transfer.ts'
@@ -49,7 +49,7 @@ export async function deleteFiles(
   const inspection = await inspectTorrentFiles(data, { needsOwnershipDecision: mayDelete })
   using users = await otherTorrentsByFile(data, inspection)
   const paths = new TorrentPathManager(ledger, disk.registry)
-  const kept = await missingDownloadDirs(ledger)
+  const kept = await missingDownloadDirs(data)
   const vacated: FileLocation[] = []
   const doomed = new Map<string, FileState>()
   const checkDirectory = async (record: FileLocation) => ({
@@ -130,9 +130,10 @@ function holdsOnlyTorrentData(
     : isWritableRole(verdicts[file]!) && isWritableRole(ledger.files[file]!.role)
 }
 
-async function missingDownloadDirs({ files }: OwnershipLedger): Promise<KeptFile[]> {
+async function missingDownloadDirs({ ledger: { files }, disk }: TorrentFilesContext): Promise<KeptFile[]> {
   const unreachable: KeptFile[] = []
   for (const path of new Set(files.filter(({ role }) => role !== 'none').map(({ root }) => root)))
-    if ((await directoryIdOf(path)) === null) unreachable.push({ path, reason: 'unreachable' })
+    if (disk.registry.boundary.missingDisksOf(path).length > 0 || (await directoryIdOf(path)) === null)
+      unreachable.push({ path, reason: 'unreachable' })
   return unreachable
 }
