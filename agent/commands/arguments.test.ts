@@ -67,6 +67,8 @@ test('resolves a torrent by info-hash prefix, magnet link or name, and rejects a
   assert.equal(selectTorrent('ABCD1', all), a)
   assert.equal(selectTorrent(`magnet:?xt=urn:btih:${b.infoHash}&dn=x`, all), b)
   assert.equal(selectTorrent('two', all), b)
+  const hybrid = { ...a, infoHashV2: 'e'.repeat(64) }
+  assert.equal(selectTorrent(hybrid.infoHashV2, [hybrid, b]), hybrid)
   assert.throws(() => selectTorrent('abcd', all), /is ambiguous: it matches 2 torrents/)
   assert.throws(() => selectTorrent('abc', all), /no torrent matches abc/)
   assert.deepEqual(selectTorrents(['two', 'all'], all), [b, a, c])

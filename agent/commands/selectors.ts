@@ -9,7 +9,7 @@ import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 /** Minimum number of hex digits in an info-hash prefix. */
 const MIN_INFO_HASH_PREFIX_DIGITS = 4
 
-type SelectableTorrent = Pick<TorrentRow, 'infoHash' | 'name'>
+type SelectableTorrent = Pick<TorrentRow, 'infoHash' | 'infoHashV2' | 'name'>
 
 /**
  * Returns the matching torrents in argument order, without duplicates. Throws an `ExitError` if an argument
@@ -28,7 +28,7 @@ export function selectTorrent<T extends SelectableTorrent>(arg: string, torrents
   const byHash =
     digits === null || digits.length < MIN_INFO_HASH_PREFIX_DIGITS
       ? []
-      : torrents.filter(({ infoHash }) => infoHash.startsWith(digits))
+      : torrents.filter((row) => row.infoHash.startsWith(digits) || row.infoHashV2?.startsWith(digits))
   const found = byHash.length > 0 ? byHash : torrents.filter(({ name }) => name === arg)
   if (found.length === 1) return found[0]!
   const label = sanitizeForTerminal(arg.length > 60 ? `${arg.slice(0, 60)}…` : arg)

@@ -235,13 +235,12 @@ export class Session {
   findByInfoHashes({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
     const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
     const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
-    const matches = ({ record, contents }: TorrentHandle): boolean =>
-      keys.includes(record.infoHash) ||
-      (v1 === undefined && record.infoHashV2 === v2) ||
-      (v2 === undefined && record.infoHashV2 !== null && contents?.infoHashV1?.toHex() === v1)
+    // Only the metadata proves that an entry of the index of hybrid torrents has a v1 info-hash.
+    const matches = ({ record, fileManager }: TorrentHandle): boolean =>
+      keys.includes(record.infoHash) || (v1 ? !v2 && fileManager !== null : record.infoHashV2 === v2)
     const candidates = keys.flatMap((key = '') => [this.torrents.get(key), this.indexes.hybrids.get(key)])
     const all = [...new Set(candidates)].filter((entry) => entry !== undefined).filter(matches)
-    return all.sort((a, b) => Number(a.contents === null) - Number(b.contents === null))
+    return all.sort((a, b) => Number(!a.fileManager) - Number(!b.fileManager))
   }
 
   /** Gives an existing torrent what it lacks: metadata, trackers, web seeds and labels. */

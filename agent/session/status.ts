@@ -215,15 +215,6 @@ export const summarizeKeptFiles = (files: readonly KeptFile[]): KeptFiles => ({
   keptCount: files.length,
 })
 
-/** Reuses the previous objects for unchanged rows, so that changes can be detected by identity. */
-export const reuseUnchangedRows = (before: readonly FileRow[], now: readonly FileRow[]): readonly FileRow[] =>
-  now.map((row, i) => {
-    const old = before[i]
-    return old?.progress === row.progress && old.priority === row.priority && old.savedAs === row.savedAs
-      ? old
-      : row
-  })
-
 export const peerRows = ({ torrent, connections }: TorrentRun, record: TorrentRecord): PeerRow[] =>
   [...torrent.peers.values()].map((peer) => peerRow(peer, connections.get(peer.peerNumber), torrent, record))
 

@@ -7,7 +7,6 @@ import type {
   Command,
   Details,
   DetailsPart,
-  FileRow,
   KeptFile,
   TorrentRow,
   TorrentState,
@@ -71,7 +70,6 @@ import {
   pathPrefixOf,
   peerRows,
   pieceMap,
-  reuseUnchangedRows,
   torrentRow,
   trackerRows,
   transferTotalsOf,
@@ -597,7 +595,7 @@ export class TorrentHandle {
   private async runWithTorrentClosed<T>(
     work: (files: TorrentFiles, operation: FileOperationControls) => Promise<T>,
   ): Promise<T> {
-    const done = this.enqueue(async () => {
+    return await this.enqueue(async () => {
       if (this.isStoppedPermanently) throw agentStoppingError()
       const closed = this.close()
       const operation = this.beginFileOperation()
@@ -613,12 +611,7 @@ export class TorrentHandle {
       } finally {
         this.enter(STOPPED)
       }
-    })
-    try {
-      return await done
-    } finally {
-      await this.startOrStopAsConfigured()
-    }
+    }).finally(() => this.startOrStopAsConfigured())
   }
 
   /** Enters the `checking` phase, and returns its abort signal and progress callback. */
@@ -1209,10 +1202,16 @@ export class TorrentHandle {
 
   details(parts: readonly DetailsPart[]): Details {
     const { record, contents, runningTorrent } = this
+    const have = this.wasLastDormant
+      ? fullBitfield(contents!.piecesCount)
+      : (runningTorrent?.torrent.have ?? this.bitfieldWhenStopped)
+    const savedPath = (file: number): string => this.fileManager!.relativePathOf(file)
     const isRequested = (part: DetailsPart): boolean => parts.includes(part)
     return {
       infoHash: record.infoHash,
-      ...(isRequested('files') && { files: contents === null ? [] : this.fileRows(contents) }),
+      ...(isRequested('files') && {
+        files: contents === null ? [] : fileRows(contents, have, record, savedPath),
+      }),
       ...(isRequested('peers') && { peers: runningTorrent === null ? [] : peerRows(runningTorrent, record) }),
       ...(isRequested('trackers') && {
         trackers: trackerRows(this.trackerStatuses(), this.context.now()),
@@ -1231,24 +1230,7 @@ export class TorrentHandle {
           },
         }),
       ...(isRequested('log') && { log: this.eventLog.entries }),
-      ...(isRequested('pieces') &&
-        contents !== null &&
-        pieceMap(contents, runningTorrent, this.verifiedBitfield(contents))),
+      ...(isRequested('pieces') && contents !== null && pieceMap(contents, runningTorrent, have)),
     }
-  }
-
-  private verifiedBitfield({ piecesCount }: Contents): Uint8Array | null {
-    if (this.wasLastDormant) return fullBitfield(piecesCount)
-    return this.runningTorrent?.torrent.have ?? this.bitfieldWhenStopped
-  }
-
-  private lastFileRows: readonly FileRow[] | undefined
-
-  /** Returns the file rows. Unchanged rows keep their object identity. */
-  private fileRows(contents: Contents): readonly FileRow[] {
-    const have = this.verifiedBitfield(contents)
-    const rows = fileRows(contents, have, this.record, (file) => this.fileManager!.relativePathOf(file))
-    this.lastFileRows = reuseUnchangedRows(this.lastFileRows ?? [], rows)
-    return this.lastFileRows
   }
 }

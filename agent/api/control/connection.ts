@@ -263,7 +263,10 @@ export class ControlConnection implements FeedSubscriber {
       changed[part] = value
     }
     if (files !== undefined) {
-      const rows = files.filter((row, i) => row !== watched.lastSentFileRows[i])
+      const rows = files.filter(({ progress, priority, savedAs }, i) => {
+        const sent = watched.lastSentFileRows[i]
+        return sent?.progress !== progress || sent.priority !== priority || sent.savedAs !== savedAs
+      })
       watched.lastSentFileRows = files
       if (rows.length > 0) changed.files = rows
     }
