@@ -163,7 +163,7 @@ export class CommandHandler implements ControlledAgent {
       case 'limit':
         return await this.setRateLimits(command)
       case 'set-listen-port':
-        await this.session.context.setListenPort(command.port)
+        await session.context.setListenPort(command.port)
         return null
       case 'settings':
         return await this.updateSettings(command)

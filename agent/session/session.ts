@@ -431,14 +431,8 @@ export class Session {
       down += row.downBytesPerSecond
       up += row.upBytesPerSecond
     }
-    const { activeRateLimits: limits } = this
-    return {
-      downBytesPerSecond: down,
-      upBytesPerSecond: up,
-      downLimit: limits.down,
-      upLimit: limits.up,
-      alternative: limits.alternative,
-    }
+    const { down: downLimit, up: upLimit, alternative } = this.activeRateLimits
+    return { downBytesPerSecond: down, upBytesPerSecond: up, downLimit, upLimit, alternative }
   }
 
   *torrentRows(): Iterable<TorrentRow> {

@@ -311,7 +311,7 @@ export class TorrentHandle {
     if (this.infoHashes[0]!.toHex() === record.infoHash) files.outline = outline
     this.bitfieldWhenStopped = null
     this.enter({ kind: 'dormant', listener, fingerprint: outline.fingerprint })
-    if (run === null) this.startSeekingPeers(this.infoHashes)
+    if (run === null) this.startSeekingPeers()
     else {
       const hasNews = run.torrent.uploadedBytes + run.torrent.downloadedBytes + record.recentPeers.length > 0
       await Promise.all([hasNews && this.saveRun(run), context.peerManager.closeTorrent(run)])
@@ -856,7 +856,7 @@ export class TorrentHandle {
     if (this.record.overwrite && this.fileManager!.ledger.hasFinalPaths)
       await this.updateRecordOrLogError({ overwrite: false })
     if (this.shouldRun && !(isWaking && this.peerDiscovery)) {
-      this.startSeekingPeers(infoHashes)
+      this.startSeekingPeers()
       addDhtNodes(context, contents)
     }
     const found = run.isComplete && this.record.completedAt === null
@@ -869,9 +869,9 @@ export class TorrentHandle {
     else if (found) await this.onDownloadComplete()
   }
 
-  private startSeekingPeers(infoHashes: readonly Uint8Array[]): void {
+  private startSeekingPeers(): void {
     this.eventLog.add('started')
-    this.startDiscovery(infoHashes)
+    this.startDiscovery()
     this.addCandidatePeers('manual', peersInMagnetLink(this.record.link).concat(this.manualPeers ?? []))
     this.addCandidatePeers('resume', this.record.recentPeers)
   }
@@ -1007,7 +1007,7 @@ export class TorrentHandle {
           throw new CommandError('impossible', error.message)
         })
       await this.resetCompletionIfIncomplete()
-      if (addsFile) this.runningTorrent?.reportIfComplete()
+      if (addsFile) runningTorrent?.reportIfComplete()
     }
     if (sequential !== undefined) {
       runningTorrent?.handleEvent({ kind: 'sequential', enabled: sequential })
@@ -1058,8 +1058,8 @@ export class TorrentHandle {
    * Starts peer discovery with all permitted sources. Discovery that is already running continues, unless the
    * torrent's private flag or number of info-hashes has changed.
    */
-  private startDiscovery(infoHashes: readonly Uint8Array[] = this.infoHashes): void {
-    const { peerDiscovery: current } = this
+  private startDiscovery(): void {
+    const { peerDiscovery: current, infoHashes } = this
     if (current?.private === this.isPrivate && current.infoHashes?.length === infoHashes.length) return
     current?.stop()
     this.peerDiscovery = new ActiveDiscovery(this.context, this, infoHashes)

@@ -119,11 +119,10 @@ export class TorrentListing {
     if (filter === undefined)
       throw new ApiError(400, `filter must be one of ${[...FILTERS.keys()].join(', ')}`)
     const [hashes, isPrivate, sort] = [form.list('hashes', '|'), form.boolean('private'), form.text('sort')]
-    const wanted =
-      hashes.length === 0 ? null : new Set(this.backend.findRows(hashes).map(({ infoHash }) => infoHash))
+    const wanted = new Set(this.backend.findRows(hashes).map(({ infoHash }) => infoHash))
     let found = this.refresh().filter(
       ({ row, fields }) =>
-        (wanted?.has(row.infoHash) ?? true) &&
+        (hashes.length === 0 || wanted.has(row.infoHash)) &&
         filter(fields) &&
         (category === undefined || fields.category === category) &&
         (tag === undefined || (tag === '' ? row.labels.length === 0 : row.labels.includes(tag))) &&

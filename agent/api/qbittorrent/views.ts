@@ -5,6 +5,7 @@ import type { Category, FileRow, PeerRow, TorrentRow, TrackerRow } from '@skep/w
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
 import type { CommandHandler } from '../../session/handlers.ts'
+import { parsePeerAddress } from '../../session/state/priorities.ts'
 
 const UNKNOWN_ETA_SECONDS = 8_640_000
 /** The values of a share limit that mean "use the global limit" and "no limit". */
@@ -194,11 +195,11 @@ export function trackerList(
 }
 
 export function peerFields(peer: PeerRow): object {
-  const at = peer.peer.lastIndexOf(':')
+  const { address: ip, port } = parsePeerAddress(peer.peer)
   const flags = { D: peer.downloading, U: peer.uploading, I: peer.incoming, E: peer.encrypted, P: peer.utp }
   return {
-    ip: peer.peer.slice(0, at).replaceAll(/[[\]]/g, ''),
-    port: Number(peer.peer.slice(at + 1)),
+    ip,
+    port,
     client: peer.client,
     connection: peer.utp ? 'μTP' : 'BT',
     flags: Object.entries(flags)
