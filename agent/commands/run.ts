@@ -34,8 +34,8 @@ import { PortInUseError } from '../startup/ports.ts'
 import { bindMallocTrim } from '../storage/fs/native.ts'
 import { agentInstanceOf } from './connection-options.ts'
 
-/** Shutdown timeout in milliseconds. Final announces and disk flushes normally take a few seconds at most. */
-const SHUTDOWN_TIMEOUT_MS = 12_000
+/** Shutdown timeout in milliseconds. It covers the `stopped` announces of a large library on a slow CPU. */
+const SHUTDOWN_TIMEOUT_MS = 20_000
 /** glibc keeps what V8's compiler and collector threads have freed: 15 MB after loading 10,000 torrents. */
 const TRIM_INTERVAL_MS = 20_000
 const HELP_COMMAND_COLUMN_WIDTH = 12

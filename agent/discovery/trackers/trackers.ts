@@ -30,7 +30,7 @@ import { openUdpTrackerClient } from './udp.ts'
 /** Timeout for one torrent's `stopped` announces. */
 const STOPPED_ANNOUNCE_TIMEOUT_MS = 4000
 /** After that timeout, shutdown waits up to this many more seconds, as long as trackers keep responding. */
-const MAX_EXTRA_SHUTDOWN_SECONDS = 6
+const MAX_EXTRA_SHUTDOWN_SECONDS = 14
 /** Maximum number of trackers that a `stopped` announce is tried on until one responds. */
 const MAX_TRACKERS_TRIED_FOR_STOPPED = 3
 /** How long a `stopped` announce waits for an earlier announce that is still in flight. */
@@ -117,7 +117,7 @@ export type TrackerClient = {
     urls: readonly string[],
     onView: (view: TrackerStatus) => void,
   ): () => void
-  /** Sends `stopped` for every torrent and shuts down. Takes at most a few seconds. */
+  /** Sends `stopped` for every torrent and shuts down. It waits longer while trackers respond. */
   stop(): Promise<void>
 }
 

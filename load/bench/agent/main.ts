@@ -1,5 +1,7 @@
 // Entry point of `npm run bench -- agent`.
 
+// Agents inherit the compile cache, as from `bin/skep`. Without it, each would load the TypeScript parser.
+import '@skep/runtime/startup/compile-cache.ts'
 import { runBenchmarks } from '../runner.ts'
 import { RIVALS } from './clients.ts'
 import { DATASET_SCENARIOS } from './dataset.ts'
