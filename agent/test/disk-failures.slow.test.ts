@@ -137,7 +137,7 @@ const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) =>
     assert.deepEqual((await f.removeWithData(torrent)).kept, [{ path: disk.path, reason: 'unreachable' }])
   },
 
-  async '`verify` makes the agent forget a disk that is gone for good'(t, mountDisk) {
+  async 'only `verify --keep-both` makes the agent forget a disk that is gone for good'(t, mountDisk) {
     const f = await Fixture.createWithoutAgent(t)
     const disk = mountDisk(t)
     const config = { shareDirs: [disk.path] }
@@ -145,7 +145,10 @@ const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) =>
     disk.unmount()
     const torrent = singleFileTorrent()
     assert.equal((await f.addAndCheck(torrent, { folder: disk.path })).state, 'failed')
-    assert.equal((await f.runAndWaitForCheck('verify', torrent)).state, 'downloading')
+    // Tools such as cross-seed ask for a recheck by themselves.
+    assert.equal((await f.runAndWaitForCheck('verify', torrent)).state, 'failed')
+    await f.client.request({ command: 'verify', torrents: [torrent.infoHash], keepBoth: true })
+    await f.waitForState(torrent, 'downloading')
     await f.restartAgent(config)
     assert.equal((await f.addAndCheck(twoFileTorrent(), { folder: disk.path })).state, 'downloading')
   },

@@ -63,7 +63,8 @@ export async function checkFilesAndResolvePaths(
   // Record the download directory now, so that other torrents do not remove it while it is empty.
   if (!ledger.hasFinalPaths) ledger.setDownloadDir(root)
   if (!options.published && (!ledger.hasFinalPaths || options.rehashAllFiles))
-    await registry.boundary.createDownloadDir(root, options.rehashAllFiles)
+    // Tools ask for a recheck by themselves, so only one with a user's choice gives up a missing disk.
+    await registry.boundary.createDownloadDir(root, options.rehashAllFiles && !!options.onConflict)
   else if (!options.published && !data.resumeData?.have.some(Boolean))
     await registry.boundary.requireDisk(root)
   const rootId = await directoryIdOf(root)
