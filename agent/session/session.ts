@@ -352,7 +352,7 @@ export class Session {
     if (count > 0) this.context.log.warn({ count, first: kept[0] }, 'kept files of a deleted torrent')
     // A file that was kept for one of these torrents is now deleted, or listed again.
     const paths = new Set(
-      data
+      data && this.keptFiles.length > 0
         ? entries
             .flatMap(({ fileManager }) => fileManager?.ledger.files ?? [])
             .flatMap((file) => [fullPath(file), file.ownedTarget])

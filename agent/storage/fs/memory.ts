@@ -29,15 +29,12 @@ export class MemorySlab {
   readonly bytes: Buffer
   readonly chunksCount: number
   private readonly freeChunkStack: number[]
-  /** The read cache that owns each chunk, or null if the chunk is not cached. */
-  private readonly cacheOwnerByChunk: (ChunkOwner | null)[]
-  private readonly cacheKeyByChunk: Float64Array
+  /** The owner of each cached chunk, its key there, and the set that has the chunk while it is not pinned. */
+  private readonly cacheEntries: ({ owner: ChunkOwner; key: number; lru: Set<number> } | null)[]
   private readonly pinCountByChunk: Int32Array
   /** The cached chunks that no socket is reading, oldest first. Spare chunks are evicted first. */
   private readonly spareChunks = new Set<number>()
   private readonly unsentChunks = new Set<number>()
-  /** 1 for each cached chunk that was already sent, or downloaded and not yet requested. */
-  private readonly spareFlagByChunk: Uint8Array
   private downloadChunkCount = 0
   private pinnedChunkCount = 0
   /** True if an allocation failed, so that `onMemoryAvailable` is due when a chunk becomes available. */
@@ -52,10 +49,8 @@ export class MemorySlab {
     this.bytes = Buffer.from(new ArrayBuffer(totalBytes), FIRST_CHUNK_OFFSET_BYTES)
     // The free list is a stack with the lowest chunks on top, so pages that are never needed stay untouched.
     this.freeChunkStack = Array.from({ length: count }, (_, i) => count - 1 - i)
-    this.cacheOwnerByChunk = new Array(count).fill(null)
-    this.cacheKeyByChunk = new Float64Array(count)
+    this.cacheEntries = new Array(count).fill(null)
     this.pinCountByChunk = new Int32Array(count)
-    this.spareFlagByChunk = new Uint8Array(count)
   }
 
   /**
@@ -77,9 +72,7 @@ export class MemorySlab {
   /** Moves a chunk of downloaded blocks into the read cache, where it stays until it is evicted. */
   moveToCache(chunk: number, owner: ChunkOwner, key: number): void {
     this.downloadChunkCount--
-    this.cacheOwnerByChunk[chunk] = owner
-    this.cacheKeyByChunk[chunk] = key
-    this.spareFlagByChunk[chunk] = 1
+    this.cacheEntries[chunk] = { owner, key, lru: this.spareChunks }
     this.addToLru(chunk)
   }
 
@@ -90,10 +83,8 @@ export class MemorySlab {
   allocateReadCacheChunk(owner: ChunkOwner, key: number): number {
     const chunk = this.takeChunk(this.pinnedChunkCount)
     if (chunk !== NO_CHUNK) {
-      this.cacheOwnerByChunk[chunk] = owner
-      this.cacheKeyByChunk[chunk] = key
+      this.cacheEntries[chunk] = { owner, key, lru: this.unsentChunks }
       this.pinCountByChunk[chunk] = 1
-      this.spareFlagByChunk[chunk] = 0
       this.pinnedChunkCount++
     }
     return chunk
@@ -103,24 +94,24 @@ export class MemorySlab {
   pinChunk(chunk: number): void {
     if (this.pinCountByChunk[chunk]!++ > 0) return
     this.pinnedChunkCount++
-    this.lruOf(chunk).delete(chunk)
-    this.spareFlagByChunk[chunk] = 1
+    const entry = this.cacheEntries[chunk]!
+    entry.lru.delete(chunk)
+    entry.lru = this.spareChunks
   }
 
   /** Unpins a chunk after a socket write or disk read has finished with it. */
   unpinChunk(chunk: number): void {
     if (--this.pinCountByChunk[chunk]! > 0) return
     this.pinnedChunkCount--
-    if (this.cacheOwnerByChunk[chunk] === null) this.returnToFreeList(chunk)
+    if (this.cacheEntries[chunk] === null) this.returnToFreeList(chunk)
     else this.addToLru(chunk)
   }
 
   /** Removes a chunk from the cache. If a socket is still reading it, it is freed when it is unpinned. */
   removeChunkFromCache(chunk: number): void {
-    this.cacheOwnerByChunk[chunk] = null
-    if (this.pinCountByChunk[chunk]! > 0) return
-    this.lruOf(chunk).delete(chunk)
-    this.returnToFreeList(chunk)
+    this.cacheEntries[chunk]?.lru.delete(chunk)
+    this.cacheEntries[chunk] = null
+    if (this.pinCountByChunk[chunk] === 0) this.returnToFreeList(chunk)
   }
 
   /** Takes a free chunk, or evicts one, for a use that already has `usedCount` chunks. */
@@ -138,8 +129,9 @@ export class MemorySlab {
     const [chunk] = chunks
     if (chunk === undefined) return undefined
     chunks.delete(chunk)
-    this.cacheOwnerByChunk[chunk]!.evictFromCache(this.cacheKeyByChunk[chunk]!)
-    this.cacheOwnerByChunk[chunk] = null
+    const { owner, key } = this.cacheEntries[chunk]!
+    owner.evictFromCache(key)
+    this.cacheEntries[chunk] = null
     return chunk
   }
 
@@ -154,12 +146,8 @@ export class MemorySlab {
     queueMicrotask(this.onMemoryAvailable)
   }
 
-  private lruOf(chunk: number): Set<number> {
-    return this.spareFlagByChunk[chunk] ? this.spareChunks : this.unsentChunks
-  }
-
   private addToLru(chunk: number): void {
-    this.lruOf(chunk).add(chunk)
+    this.cacheEntries[chunk]!.lru.add(chunk)
     if (this.spareChunks.size > MAX_SPARE_CHUNKS) this.returnToFreeList(this.evictOldest(this.spareChunks)!)
     this.notifyMemoryAvailable()
   }

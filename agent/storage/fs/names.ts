@@ -171,15 +171,8 @@ function uniquePaths(
     return child
   }
   const top = newDirectoryNode([], 0)
-  let directory = top
-  return paths.map((path, file) => {
-    const previous = paths[file - 1]
-    // Most files are in the same directory as the one before them.
-    if (
-      previous?.length !== path.length ||
-      path.some((name, i) => i < path.length - 1 && name !== previous[i])
-    )
-      directory = path.slice(0, -1).map(clean).reduce(enter, top)
+  return paths.map((path) => {
+    const directory = path.slice(0, -1).map(clean).reduce(enter, top)
     return directory.path.concat(claim(directory, clean(path.at(-1)!)))
   })
 }

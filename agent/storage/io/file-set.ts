@@ -131,9 +131,8 @@ export class TorrentFileSet {
    */
   async read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     const ranges = this.layout.splitRangeByFile(offsetBytes, totalBytesOf(views))
-    let covered = 0
-    for (const { lengthBytes } of ranges) covered += lengthBytes
-    if (covered < totalBytesOf(views)) for (const view of views) view.fill(0)
+    if (ranges.reduce((sum, range) => sum + range.lengthBytes, 0) < totalBytesOf(views))
+      for (const view of views) view.fill(0)
     for (const range of ranges) {
       const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
       await this.readFile(file, offsetInStorageFile, sliceViews(views, range))
@@ -241,7 +240,6 @@ export class TorrentFileSet {
         await new Promise<void>((onWritesDrained) => (this.onWritesDrained = onWritesDrained))
       return await work()
     } finally {
-      this.onWritesDrained = () => {}
       this.writePausePromise = null
       resolve()
     }
@@ -309,13 +307,8 @@ async function readOrWriteFully(
 ): Promise<void> {
   const lengthBytes = totalBytesOf(views)
   for (let done = 0; done < lengthBytes; ) {
-    const rest =
-      done === 0
-        ? views
-        : sliceViews(views, { offsetInRequestedRange: done, lengthBytes: lengthBytes - done })
-    const result = await (method === 'readv'
-      ? file.readv(rest, offsetBytes + done)
-      : file.writev(rest, offsetBytes + done))
+    const rest = sliceViews(views, { offsetInRequestedRange: done, lengthBytes: lengthBytes - done })
+    const result = await file[method](rest, offsetBytes + done)
     const moved = 'bytesRead' in result ? result.bytesRead : result.bytesWritten
     if (moved === 0) throw errnoError('ENODATA', 'a file is shorter than its length in the torrent')
     done += moved
@@ -332,7 +325,7 @@ function sliceViews(
   for (const view of views) {
     const from = Math.max(0, offsetInRequestedRange - begin)
     const to = Math.min(view.length, offsetInRequestedRange + lengthBytes - begin)
-    if (from < to) found.push(from === 0 && to === view.length ? view : view.subarray(from, to))
+    if (from < to) found.push(view.subarray(from, to))
     begin += view.length
   }
   return found

@@ -154,7 +154,7 @@ export class PieceBuffers {
       const ok = await this.hashMatches(partial)
       const hashes = withHashes || !ok ? await this.blockHashes(partial) : null
       if (ok) {
-        await this.writeChunks(partial, 0, partial.slabChunkIndexes.length)
+        await this.writeChunks(partial)
         this.moveChunksToReadCache(partial)
       }
       return { ok, blockHashes: hashes }
@@ -211,7 +211,7 @@ export class PieceBuffers {
   async flushPartialPieces(writing: boolean): Promise<Map<number, Uint8Array>> {
     const found = new Map<number, Uint8Array>()
     for (const partial of [...this.partialPieces.values()]) {
-      if (writing) await this.writeChunks(partial, 0, partial.slabChunkIndexes.length)
+      if (writing) await this.writeChunks(partial)
       if (partial.isVerifyingOrDiscarded) continue
       const blocks = new Uint8Array(
         bitfieldByteLength(Math.ceil(this.backend.pieceBytes(partial.piece) / BLOCK_BYTES)),
@@ -286,7 +286,7 @@ export class PieceBuffers {
   private async hashRemainingChunks(partial: PartialPiece): Promise<void> {
     this.hashCompleteChunks(partial)
     if (partial.hashedChunkCount === partial.slabChunkIndexes.length) return
-    await this.writeChunks(partial, partial.hashedChunkCount, partial.slabChunkIndexes.length)
+    await this.writeChunks(partial, partial.hashedChunkCount)
     const scratch = Buffer.allocUnsafeSlow(CHUNKS_PER_DISK_OPERATION * CHUNK_BYTES)
     while (partial.hashedChunkCount < partial.slabChunkIndexes.length) {
       const begin = partial.hashedChunkCount * CHUNK_BYTES
@@ -338,7 +338,7 @@ export class PieceBuffers {
       for (const partial of [...this.partialPieces.values()]) {
         // Skip a piece that is now being verified or was discarded: its buffers must not be freed here.
         if (partial.isVerifyingOrDiscarded) continue
-        await this.writeChunks(partial, 0, partial.slabChunkIndexes.length)
+        await this.writeChunks(partial)
         if (!partial.isVerifyingOrDiscarded && this.freeWrittenChunks(partial) > 0) return
       }
     } catch {
@@ -352,7 +352,7 @@ export class PieceBuffers {
    * Writes the received blocks of chunks `from` to `to` (exclusive), merging adjacent blocks. They also stay
    * in memory.
    */
-  private writeChunks(partial: PartialPiece, from: number, to: number): Promise<void> {
+  private writeChunks(partial: PartialPiece, from = 0, to = Infinity): Promise<void> {
     const next = partial.lastQueuedWrite.then(async () => {
       const end = Math.min(partial.blockFlags.length, to * BLOCKS_PER_CHUNK)
       for (let block = from * BLOCKS_PER_CHUNK; block < end; ) {
@@ -430,9 +430,8 @@ export class PieceBuffers {
   }
 
   private freeChunks(partial: PartialPiece): void {
-    for (let index = partial.slabChunkIndexes.length - 1; index >= 0; index--)
-      if (partial.slabChunkIndexes[index] !== NO_CHUNK)
-        this.memorySlab.freeDownloadChunk(partial.slabChunkIndexes[index]!)
+    for (const chunk of partial.slabChunkIndexes.toReversed())
+      if (chunk !== NO_CHUNK) this.memorySlab.freeDownloadChunk(chunk)
     partial.slabChunkIndexes.fill(NO_CHUNK)
   }
 }

@@ -49,7 +49,7 @@ export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Ar
     have: state.have,
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
     stats: encodeFileStats(state.fileStats),
-    links: Uint8Array.from(state.fileStats, (stat) => Number(stat?.hardLinkCount ?? 1)),
+    links: new Uint8Array(state.fileStats.map((stat) => Number(stat?.hardLinkCount ?? 1))),
     skipped: [...state.skippedFiles],
     unverified: [...state.unverifiedFiles],
     doubt: state.doubtProgress && [state.doubtProgress.fingerprint, state.doubtProgress.pieces],

@@ -68,6 +68,8 @@ export type InspectOptions = {
    * (read-only).
    */
   readonly needsOwnershipDecision?: (file: number) => boolean
+  /** True if the caller has seen that none of the files exists. */
+  readonly hasNoFiles?: boolean
 }
 
 /**
@@ -100,9 +102,11 @@ export async function inspectTorrentFiles(
   options: InspectOptions = {},
 ): Promise<FileInspectionResult> {
   const { layout, ledger, resumeData } = data
-  const fileStats = await data.disk.hashPool.statFiles(
-    ledger.files.map((_, file) => (isNotStored(data, file) ? null : ledger.pathOf(file))),
-  )
+  const fileStats = options.hasNoFiles
+    ? ledger.files.map(() => null)
+    : await data.disk.hashPool.statFiles(
+        ledger.files.map((_, file) => (isNotStored(data, file) ? null : ledger.pathOf(file))),
+      )
   const parts = fileStats.at(-1)
   if (parts && !ownsPartsFile(data, parts)) fileStats[ledger.partsFileIndex] = null
   const fileSet = await openFileSet(data, fileStats)
@@ -299,7 +303,7 @@ async function judgeFiles(
   const { onConflict, rehashAllFiles, needsOwnershipDecision = () => true } = options
   const overwrite = options.overwrite || onConflict === 'repair'
   const paths = new TorrentPathManager(ledger, disk.registry)
-  const evidenceByFile = new Map<number, FileHashEvidence>()
+  const evidenceByFile = new Array<FileHashEvidence>(files.length)
   const [filesWithVerifiedPieces, filesToWrite] = [new Set<number>(), new Set<number>()]
   /** Incomplete files that the agent may write to, unless another torrent uses them. */
   const candidates = new Map<number, FileState>()
@@ -318,7 +322,7 @@ async function judgeFiles(
       if (!now.isSymlink && (now.mode & 0o222) !== 0 && (await paths.mayWrite(record)))
         candidates.set(file, now)
     }
-    evidenceByFile.set(file, evidence)
+    evidenceByFile[file] = evidence
     if (evidence.hasVerifiedPiece) filesWithVerifiedPieces.add(file)
     if (evidence.hasFailingInteriorPiece) filesToWrite.add(file)
   }
@@ -327,7 +331,7 @@ async function judgeFiles(
     if (now === null) return fileHadVerifiedData(data, file) ? 'missing' : 'absent'
     if (file === ledger.partsFileIndex) return 'created'
     if (!needsOwnershipDecision(file)) return 'adopted'
-    const [evidence, others] = [evidenceByFile.get(file)!, users.get(file) ?? []]
+    const [evidence, others] = [evidenceByFile[file]!, users.get(file) ?? []]
     const record = ownOrCoWriterFileRecord(data, file, now, evidence)
     const isFree = candidates.has(file) && others.length === 0
     const isLeftover = record.role === 'none' && isFileStatUnchanged(leftover?.fileStats[file], now)

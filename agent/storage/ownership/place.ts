@@ -37,7 +37,7 @@ import {
 const RELEASE_POLL_MS = 50
 const MAX_UNAVAILABLE_FILES_TO_WATCH = 16
 
-export type PrepareFilesOptions = Omit<InspectOptions, 'needsOwnershipDecision'> & {
+export type PrepareFilesOptions = Omit<InspectOptions, 'needsOwnershipDecision' | 'hasNoFiles'> & {
   /** True if the torrent was created from local files, which are then never written. */
   readonly published?: boolean
   /** Paths below the download directory, by file index, that replace the torrent's own names. */
@@ -206,7 +206,9 @@ async function chooseNonConflictingPaths(
     if (await hasTopLevelName(root, candidates, (path) => disk.registry.boundary.containsAgentDataDir(path)))
       continue
     ledger.setTentativePaths(root, candidates, 'none')
-    const inspection = await markTakenPathsAsConflicts(data, await inspectTorrentFiles(data, options))
+    const hasNoFiles = !(await hasTopLevelName(root, candidates, exists))
+    const found = await inspectTorrentFiles(data, { ...options, hasNoFiles })
+    const inspection = await markTakenPathsAsConflicts(data, found, hasNoFiles)
     if (pathsHoldUnrelatedFiles(data, inspection)) continue
     if (number > 1) options.onFileNameConflict?.(join(root, top), join(root, name))
     return inspection
@@ -220,23 +222,19 @@ async function chooseNonConflictingPaths(
 async function markTakenPathsAsConflicts(
   { layout, ledger, disk }: TorrentFilesContext,
   inspection: FileInspectionResult,
+  hasNoFiles: boolean,
 ): Promise<FileInspectionResult> {
   const { root, files } = ledger
   // The last file is the parts file.
   if (!inspection.verdicts.slice(0, -1).includes('absent')) return inspection
   const reserved = await disk.registry.pathsReservedByOthers(ledger, root, firstPathComponent(files[0]!.path))
   const paths = new TorrentPathManager(ledger, disk.registry)
-  const topExists = await hasTopLevelName(
-    root,
-    files.slice(0, -1).map(({ path }) => path),
-    exists,
-  )
   const verdicts = [...inspection.verdicts]
   for (const [file, { padding }] of layout.contents.files.entries()) {
     if (padding || verdicts[file] !== 'absent') continue
     const record = files[file]!
     const isBlocked =
-      topExists &&
+      !hasNoFiles &&
       ((await exists(ledger.pathOf(file))) || (await paths.firstUnusableDirectory(record)) !== null)
     if (isBlocked || reserved.collidesWithNewFile(record.path)) verdicts[file] = 'conflict'
   }

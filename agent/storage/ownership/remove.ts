@@ -51,7 +51,7 @@ export async function deleteFiles(
   const paths = new TorrentPathManager(ledger, disk.registry)
   const kept = await missingDownloadDirs(data)
   const vacated: FileLocation[] = []
-  const doomed = new Map<string, FileState>()
+  const doomed: { path: string; state: FileState }[] = []
   const checkDirectory = async (record: FileLocation) => ({
     isAllowed: await paths.isInAllowedDirectory(record),
     hasSymlink: await paths.pathContainsSymlink({ ...record, path: dirname(record.path) }).catch(() => true),
@@ -79,20 +79,20 @@ export async function deleteFiles(
       kept.push({ path, reason: 'symlink' })
     else {
       // A link goes before its target, because its check follows it.
-      if (created || isExplicit) doomed.set(path, state)
+      if (created || isExplicit) doomed.push({ path, state })
       else kept.push({ path, reason: 'adopted' })
       if (
         ownsTarget &&
         others.length === 0 &&
         (await disk.registry.boundary.accessZoneOf(target)) === 'allowed'
       )
-        doomed.set(target, state)
+        doomed.push({ path: target, state })
       else if (state.isSymlink && others.length === 0) kept.push({ path: target, reason: 'symlink' })
       if (isExplicit) vacated.push(record)
     }
   }
-  const doomedPaths = [...doomed.keys()]
-  const results = await disk.hashPool.runFileTask('delete', doomedPaths, [...doomed.values()])
+  const [doomedPaths, states] = [doomed.map(({ path }) => path), doomed.map(({ state }) => state)]
+  const results = await disk.hashPool.runFileTask('delete', doomedPaths, states)
   let deleted = 0
   for (const [i, result] of results.entries())
     if (result && !(result instanceof Error)) deleted++

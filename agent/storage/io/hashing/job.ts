@@ -35,9 +35,6 @@ export type HashKind = 'sha1' | 'merkle' | 'both'
 /** Hash length per piece, in bytes. */
 export const HASH_BYTES_BY_KIND: Readonly<Record<HashKind, number>> = { sha1: 20, merkle: 32, both: 52 }
 
-/** Concatenated piece hashes. A hash is all zeros if a file was unreadable or too short. */
-export type ConcatenatedPieceHashes = Uint8Array
-
 /** Size of one read. Must be a multiple of the 16 KiB Merkle leaf size. */
 const READ_BUFFER_BYTES = 1024 * 1024
 /** Maximum total size of the pieces that are hashed in one batch. */
@@ -50,7 +47,8 @@ const batchBuffer = Buffer.allocUnsafeSlow(MAX_BATCH_BYTES)
 /** Cached hash of the most recent all-zero piece. Most pieces of a new sparse file are all zeros. */
 let cachedZeroPieceHash = { lengthBytes: -1, hash: zeroBuffer }
 
-export function runHashJob({ inputRanges, pieceLengthBytes, kind }: HashJob): ConcatenatedPieceHashes {
+/** Returns the concatenated piece hashes. A hash is all zeros if a file was unreadable or too short. */
+export function runHashJob({ inputRanges, pieceLengthBytes, kind }: HashJob): Uint8Array {
   const lengthBytes = inputRanges.reduce((sum, part) => sum + part.lengthBytes, 0)
   const hashBytes = HASH_BYTES_BY_KIND[kind]
   const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * hashBytes)
@@ -119,8 +117,7 @@ function hashPiece(reader: HashInputReader, lengthBytes: number, kind: HashKind,
   }
   if (!isComplete) return
   if (kind !== 'merkle') into.set(hash?.digest() ?? hashOfZeros(lengthBytes))
-  if (kind === 'sha1') return
-  writeMerkleRoot(Buffer.concat(leaves), into)
+  if (kind !== 'sha1') writeMerkleRoot(Buffer.concat(leaves), into)
 }
 
 function hashOfZeros(lengthBytes: number): Buffer {
@@ -157,11 +154,10 @@ class HashInputReader {
       const { descriptorOrBytes, offsetBytes, lengthBytes } = this.inputRanges[this.currentRangeIndex]!
       const length = Math.min(into.length - done, lengthBytes - this.offsetInCurrentRange)
       const view = into.subarray(done, done + length)
+      const at = offsetBytes + this.offsetInCurrentRange
       if (descriptorOrBytes === null) view.fill(0)
-      else if (typeof descriptorOrBytes !== 'number')
-        view.set(descriptorOrBytes.subarray(this.offsetInCurrentRange, this.offsetInCurrentRange + length))
-      else
-        isComplete = readFully(descriptorOrBytes, view, offsetBytes + this.offsetInCurrentRange) && isComplete
+      else if (typeof descriptorOrBytes !== 'number') view.set(descriptorOrBytes.subarray(at, at + length))
+      else isComplete = readFully(descriptorOrBytes, view, at) && isComplete
       done += length
       if (descriptorOrBytes !== null) this.lastReadDataBytes = done
       this.offsetInCurrentRange += length

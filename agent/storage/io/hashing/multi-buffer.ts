@@ -35,9 +35,8 @@ export type HashInputChunks = readonly Uint8Array[]
  * Bindings for OpenSSL's `sha1_multi_block` and `sha256_multi_block`. Their arguments are the state, the
  * input descriptors, and the number of four-lane groups (1 or 2).
  */
-type NativeBindings = {
+type NativeBindings = FfiLibrary & {
   readonly laneCounts: (typeof LANE_COUNTS_BY_CPU)[number]
-  addressOf(bytes: ArrayBufferView): number
   readonly multiBlockFunctions: Readonly<Record<Algorithm, ReturnType<FfiLibrary['bindCFunction']>>>
 }
 /** Below this size per input, hashing on another thread costs more than it saves. */
@@ -78,8 +77,8 @@ function loadNativeBindings(): NativeBindings | null {
     const bind = (name: Algorithm) =>
       native.bindCFunction(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
     return {
+      ...native,
       laneCounts,
-      addressOf: native.addressOf,
       multiBlockFunctions: { sha1: bind('sha1'), sha256: bind('sha256') },
     }
   } catch {
@@ -163,8 +162,8 @@ class MultiBufferHash {
     let bytes = this.unhashedBytesPerLane
     if (bytes === 0) return 0
     for (const reader of laneReaders) bytes = Math.min(bytes, reader.prepareContiguousBytes())
-    for (let i = 0; i < laneReaders.length; i++)
-      this.setDescriptor(i, laneReaders[i]!.advanceAndGetStartAddress(bytes), bytes / SHA_BLOCK_BYTES)
+    for (const [i, reader] of laneReaders.entries())
+      this.setDescriptor(i, reader.advanceAndGetStartAddress(bytes), bytes / SHA_BLOCK_BYTES)
     this.unhashedBytesPerLane -= bytes
     return bytes
   }
@@ -195,9 +194,7 @@ class MultiBufferHash {
   }
 
   private setDescriptor(lane: number, address: number, blocks: number): void {
-    this.laneInputDescriptors[lane * WORDS_PER_LANE_DESCRIPTOR] = address
-    this.laneInputDescriptors[lane * WORDS_PER_LANE_DESCRIPTOR + 1] = address / 2 ** 32
-    this.laneInputDescriptors[lane * WORDS_PER_LANE_DESCRIPTOR + 2] = blocks
+    this.laneInputDescriptors.set([address, address / 2 ** 32, blocks], lane * WORDS_PER_LANE_DESCRIPTOR)
   }
 
   private digestOfLane(lane: number): Uint8Array {

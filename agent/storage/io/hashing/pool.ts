@@ -15,7 +15,7 @@ import {
   unpackFileState,
 } from '../../fs/file-state.ts'
 import { type FileJob, runFileJob } from '../../fs/file-tasks.ts'
-import { type ConcatenatedPieceHashes, type HashJob, runHashJob } from './job.ts'
+import { type HashJob, runHashJob } from './job.ts'
 
 const MAX_THREADS = 16
 /** Idle time after which a thread exits. Each thread uses several megabytes. */
@@ -37,7 +37,7 @@ export class HashPool {
   private isClosed = false
 
   /** Runs a job. Its files must stay open until the promise settles. Rejects if the pool is closed. */
-  hash(job: HashJob): Promise<ConcatenatedPieceHashes> {
+  hash(job: HashJob): Promise<Uint8Array> {
     return this.run(job, runHashJob)
   }
 
