@@ -816,7 +816,7 @@ export class TorrentHandle {
     recheck: TorrentHandle['pendingRecheck'],
   ): Promise<void> {
     const { infoHashes, metadataDownload, hashingStartedAtMs, context } = this
-    const priorities = this.record.files
+    let priorities = this.record.files
     this.hashingStartedAtMs = null
     const run = await context.peerManager.openTorrent({
       ...this.fileManager!.storeOptions,
@@ -842,15 +842,20 @@ export class TorrentHandle {
       events: this.createRunCallbacks(contents),
       onFileNameConflict: (from, to) => this.onFileNameConflict(from, to),
     })
+    // A `prioritize` command may have arrived meanwhile. Without it, the torrent could appear complete.
+    while (priorities !== this.record.files) {
+      priorities = this.record.files
+      await run.setFilePriorities(numericFilePriorities(contents, priorities)).catch(async (error) => {
+        await context.peerManager.closeTorrent(run)
+        throw error
+      })
+    }
     const isWaking = this.wasLastDormant && run.torrent.hasAllPieces
     // A dormant torrent that has lost pieces must tell its trackers.
     if (this.wasLastDormant && !isWaking) this.stopDiscovery()
     this.enter({ kind: 'running', run, savedTransferBytes: 0, secondsUntilDormant: 0 })
     this.applyRateLimits()
     applySavedSettings(run, this.record)
-    // A `prioritize` command may have arrived while the files were being checked.
-    if (this.record.files !== priorities)
-      await run.setFilePriorities(numericFilePriorities(contents, this.record.files))
     await this.resetCompletionIfIncomplete()
     // `--overwrite` applies only to the files that existed at the torrent's first start, so clear it now.
     if (this.record.overwrite && this.fileManager!.ledger.hasFinalPaths)

@@ -8,6 +8,7 @@ import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
+import { TorrentRun } from '../engine/torrent-loop.ts'
 import {
   CONCURRENT_TEST_OPTIONS,
   copyWithUserEdit,
@@ -406,4 +407,26 @@ test('a torrent that was being paused at a crash is checked at the start, so tha
   edited.write('my edit', edited.length - 100)
   fs.writeFileSync(f.downloadPath('film.mkv'), edited, { flag: 'r+' })
   assert.equal((await f.runAndWaitForCheck('resume', torrent)).hasConflict, true)
+})
+
+test('a torrent is not seeding before it applies a selection that arrived during its start', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  const select = (priority: 'skip' | 'normal'): Promise<unknown> =>
+    f.client.request({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 0, priority }] })
+  await f.addAndCheck(torrent, { start: 'paused' })
+  await select('skip')
+  const { setFilePriorities } = TorrentRun.prototype
+  const states: string[] = []
+  t.mock.method(
+    TorrentRun.prototype,
+    'setFilePriorities',
+    async function (this: TorrentRun, files: number[]) {
+      states.push((await f.client.request({ command: 'list' })).torrents[0]!.state)
+      if (states.length === 1) await select('normal')
+      await setFilePriorities.call(this, files)
+    },
+  )
+  await f.client.request({ command: 'resume', torrents: [torrent.infoHash] })
+  await f.waitForState(torrent, 'downloading')
+  assert.deepEqual(states, ['checking', 'checking'])
 })
