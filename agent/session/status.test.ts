@@ -1,8 +1,24 @@
-// Tests the estimate of a download's remaining time.
+// Tests a download's progress and the estimate of its remaining time.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { estimateSecondsLeft } from './status.ts'
+import { layOutFiles } from './create/info.ts'
+import { estimateSecondsLeft, torrentRow } from './status.ts'
+
+test('the padding of small files does not count as bytes that are left', () => {
+  const files = [...'abcd'].map((name) => ({ path: [name], lengthBytes: 100, executable: false }))
+  const contents = layOutFiles({ files, isDirectory: true }, 'small', 16_384, 'hybrid')
+  const record = { name: 'small', files: {}, tiers: [], trackers: [], downloadedBytes: 0, uploadedBytes: 0 }
+  const picker = { missingWantedCount: 3, isWantedAndMissing: (piece: number) => piece > 0 }
+  for (const runningTorrent of [null, { torrent: { picker, peers: new Map() } }]) {
+    const input = { record, contents, outline: contents, runningTorrent, trackerStatuses: [], activity: {} }
+    const { leftBytes, progress } = torrentRow({
+      ...input,
+      bitfieldWhenStopped: Uint8Array.of(0x80),
+    } as never)
+    assert.deepEqual([leftBytes, progress], [300, 0.25])
+  }
+})
 
 test('a stalled download has no time left, although its average rate is not quite 0', () => {
   assert.equal(estimateSecondsLeft(1000, 300), 4)

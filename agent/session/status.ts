@@ -163,24 +163,32 @@ export const estimateSecondsLeft = (bytesLeft: number, bytesPerSecond: number): 
     ? Math.ceil(bytesLeft / bytesPerSecond)
     : null
 
-/** Returns the total size of the pieces that are wanted but not yet downloaded. */
+/** Returns the total size of the pieces that are wanted but not yet downloaded, without their padding. */
 function missingWantedBytes(
   contents: Contents,
   { runningTorrent, bitfieldWhenStopped, record }: TorrentRowInput,
 ): number {
   const last = contents.piecesCount - 1
+  const dataBytesOf = (count: number, isMissing: (piece: number) => boolean): number => {
+    const { files, pieceLengthBytes } = contents
+    let bytes = totalBytesOfPieces(contents, count, isMissing(last))
+    for (const { padding, offsetBytes, lengthBytes } of files)
+      if (padding && isMissing(Math.floor(offsetBytes / pieceLengthBytes)))
+        bytes -= Math.min(lengthBytes, pieceLengthBytes - (offsetBytes % pieceLengthBytes))
+    // Only a complete download has nothing left, even if just a piece of padding is missing.
+    return Math.max(1, bytes)
+  }
   if (runningTorrent !== null) {
     const { hasAllWantedPieces, picker } = runningTorrent.torrent
-    return hasAllWantedPieces
-      ? 0
-      : totalBytesOfPieces(contents, picker.missingWantedCount, picker.isWantedAndMissing(last))
+    const count = hasAllWantedPieces ? 0 : picker.missingWantedCount
+    return count === 0 ? 0 : dataBytesOf(count, (piece) => picker.isWantedAndMissing(piece))
   }
   if (bitfieldWhenStopped === null) return 0
   const wanted = priorityOfPieces(contents, numericFilePriorities(contents, record.files))
   const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasBit(bitfieldWhenStopped, piece)
   let count = 0
   for (let piece = 0; piece <= last; piece++) if (isMissing(piece)) count++
-  return totalBytesOfPieces(contents, count, count > 0 && isMissing(last))
+  return count === 0 ? 0 : dataBytesOf(count, isMissing)
 }
 
 export const pathPrefixOf = ({ folder, name }: Contents): string => (folder ? `${name}/` : '')
