@@ -17,6 +17,7 @@ import { isOriginUrl, originOptionsFrom } from '@skep/wire/agent/origin.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { formatCount } from '@skep/wire/format.ts'
+import { readBody } from '../api/control/body.ts'
 import { formatPublishReport } from './reachability.ts'
 import { type AgentSubcommand, type CommandContext, findTorrent, resolvePathForAgent } from './subcommand.ts'
 import { waitForTorrentsToFinish } from './watch.ts'
@@ -160,8 +161,13 @@ async function* readInputsFromStream(
   stream: Readable,
   isStdin: boolean,
 ): AsyncIterable<AddInput> {
-  const bytes = await readWithSizeLimit(stream).catch(describeFileError)
-  if (typeof bytes === 'string') yield invalidInput(label, bytes)
+  const bytes = await readBody(stream, MAX_TORRENT_FILE_BYTES).catch(describeFileError)
+  if (bytes === null)
+    yield invalidInput(
+      label,
+      `too large for a .torrent file (more than ${MAX_TORRENT_FILE_BYTES / 2 ** 20} MiB); to create a torrent from it, use skep agent publish`,
+    )
+  else if (typeof bytes === 'string') yield invalidInput(label, bytes)
   else if (isStdin && !/^d\d+:/.test(bytes.toString('latin1', 0, 16)))
     yield* parseInputList(label, String(bytes))
   else if (/\.magnet$/i.test(label)) {
@@ -169,20 +175,6 @@ async function* readInputsFromStream(
     if (links.length === 0) yield invalidInput(label, 'contains no magnet link, info-hash or URL')
     yield* links.map((link) => ({ ...parseLinkInput(link), label: `${label}: ${linkLabel(link)}` }))
   } else yield { label, source: { kind: 'torrent', torrent: bytes.toString('base64') } }
-}
-
-async function readWithSizeLimit(stream: Readable): Promise<Buffer> {
-  const chunks: Buffer[] = []
-  let length = 0
-  for await (const chunk of stream as AsyncIterable<Buffer>) {
-    length += chunk.length
-    if (length > MAX_TORRENT_FILE_BYTES)
-      throw new Error(
-        `too large for a .torrent file (more than ${MAX_TORRENT_FILE_BYTES / 2 ** 20} MiB); to create a torrent from it, use skep agent publish`,
-      )
-    chunks.push(chunk)
-  }
-  return Buffer.concat(chunks)
 }
 
 /** Adds every given torrent, even after one has failed. The exit code is that of the first failure. */

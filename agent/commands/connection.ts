@@ -37,8 +37,6 @@ export class AgentClient {
   private readonly pendingRequestsById = new Map<number, PendingRequest>()
   private lastRequestId = 0
   private closeError: ExitError | null = null
-  /** The agent's address, as HOST:PORT. */
-  readonly agentHostPort: string
   /** Origin of the agent's HTTP URLs for browsers and media players. */
   readonly httpOrigin: string
   /** True if the agent is on this machine, by any of its addresses, so that it shares the CLI's paths. */
@@ -49,7 +47,6 @@ export class AgentClient {
   onDisconnect: (error: Error) => void = () => {}
 
   private constructor(address: string, secure: boolean, socket: WebSocket) {
-    this.agentHostPort = address
     this.httpOrigin = `${secure ? 'https' : 'http'}://${address}`
     this.socket = socket
     // An error is always followed by a `close` event, which reports it.

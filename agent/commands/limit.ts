@@ -75,9 +75,12 @@ async function runLimitCommand(context: CommandContext, ...args: string[]): Prom
 }
 
 function printTorrentLimits(context: CommandContext, torrents: readonly TorrentRow[]): void {
-  const limits = torrents.map(({ infoHash, name, downLimit, upLimit }) => {
-    return { infoHash, name, downLimit, upLimit }
-  })
+  const limits = torrents.map(({ infoHash, name, downLimit, upLimit }) => ({
+    infoHash,
+    name,
+    downLimit,
+    upLimit,
+  }))
   context.printResult(
     limits,
     limits.map((torrent) => `${sanitizeForTerminal(torrent.name)}: ${formatRateLimits(torrent)}`),

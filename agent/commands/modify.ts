@@ -263,7 +263,7 @@ async function runPrioritizeCommand(
     torrent,
     ...(files.length === 0 ? {} : { files }),
     ...(peers.length === 0 ? {} : { peers }),
-    ...(sequential === undefined ? {} : { sequential: sequential === 'on' }),
+    sequential: sequential && sequential === 'on',
   })
   printResult(
     { infoHash: torrent, files, peers },

@@ -38,13 +38,13 @@ export class Bep34RecordCache {
    */
   async lookUpDeclaredTrackers(host: string): Promise<readonly TrackerPort[] | null> {
     if (isIP(host) !== 0 || LOCAL_HOST_PATTERN.test(host)) return null
-    let entry = this.cacheByHost.get(host)
-    if (entry === undefined) {
-      entry = { trackerPorts: null, expiresAtMs: 0, pendingLookup: null }
-      this.cacheByHost.set(host, entry)
-      if (this.cacheByHost.size > MAX_CACHED_HOSTS)
-        this.cacheByHost.delete(this.cacheByHost.keys().next().value!)
-    }
+    const entry = this.cacheByHost.getOrInsertComputed(host, () => ({
+      trackerPorts: null,
+      expiresAtMs: 0,
+      pendingLookup: null,
+    }))
+    if (this.cacheByHost.size > MAX_CACHED_HOSTS)
+      this.cacheByHost.delete(this.cacheByHost.keys().next().value!)
     if (entry.pendingLookup === null && performance.now() < entry.expiresAtMs) return entry.trackerPorts
     entry.pendingLookup ??= this.queryTxtRecordIntoEntry(host, entry)
     await awaitOrTimeOut(MAX_LOOKUP_WAIT_MS, entry.pendingLookup)

@@ -35,18 +35,12 @@ export type PeerManagerOptions = {
 }
 
 /** Transfer statistics. Byte counts cover block payloads only. */
-export type TransferTotals = {
-  downloadedBytes: number
-  uploadedBytes: number
-  /** Bytes that were downloaded but discarded as corrupt or duplicate. */
-  wastedBytes: number
-  hashFailedPieceCount: number
-  bannedPeerCount: number
-}
+export type TransferTotals = ReturnType<typeof zeroTransferTotals>
 
-const zeroTransferTotals = (): TransferTotals => ({
+const zeroTransferTotals = () => ({
   downloadedBytes: 0,
   uploadedBytes: 0,
+  /** Bytes that were downloaded but discarded as corrupt or duplicate. */
   wastedBytes: 0,
   hashFailedPieceCount: 0,
   bannedPeerCount: 0,

@@ -19,12 +19,11 @@ import type { PeerConnection, PeerOwner, PeerRateLimiters } from '../peer/peer-c
 import { RateLimiter, TokenBucket } from '../peer/rate-limit.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
 import { openStore, type StoreEvents, type StoreOptions, type TorrentStore } from '../storage/store.ts'
-import { admitsAddress } from '../torrent/admission.ts'
 import { transferPeers } from '../torrent/metadata-handoff.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Candidate, PeerNumber, TorrentEffects, TorrentEvent } from '../torrent/state/events.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
-import { newTorrent, type Torrent } from '../torrent/state/torrent.ts'
+import { Torrent } from '../torrent/state/torrent.ts'
 import { blockReceiveMode, step } from '../torrent/step.ts'
 import { HashExchange, truncateLeafHashes } from './hash-requests.ts'
 import type { MetadataDownload } from './metadata-loop.ts'
@@ -118,7 +117,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.admitsPeer = options.admitsPeer ?? (() => true)
     this.store = store
     this.effects = this.createEffects()
-    this.torrent = newTorrent(options.contents, store.have, Math.random, {
+    this.torrent = new Torrent(options.contents, store.have, Math.random, {
       ...resources.torrentLimits,
       peerId: resources.localIdentity.peerId,
       sha1: (bytes) => hash('sha1', bytes),
@@ -152,11 +151,10 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   private bucketsFor(address: string): { readonly down: TokenBucket; readonly up: TokenBucket } {
-    const known = this.peerBuckets.get(address)
-    if (known !== undefined) return known
-    const buckets = { down: new TokenBucket(), up: new TokenBucket() }
-    this.peerBuckets.set(address, buckets)
-    return buckets
+    return this.peerBuckets.getOrInsertComputed(address, () => ({
+      down: new TokenBucket(),
+      up: new TokenBucket(),
+    }))
   }
 
   /**
@@ -312,7 +310,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   // The following methods are called by the connection manager.
 
   admitsAddress(address: string): boolean {
-    return !this.isStopped && this.admitsPeer(address) && admitsAddress(this.torrent, address)
+    return !this.isStopped && this.admitsPeer(address) && !this.torrent.candidates.isBanned(address)
   }
 
   protected get piecesCount(): number {

@@ -65,12 +65,13 @@ export function createDnsCache({
     return entry.addresses
   }
   return (host) => {
-    let entry = names.get(host)
-    if (entry === undefined) {
-      entry = { addresses: [], resolvedAtMs: Number.NEGATIVE_INFINITY, expiresAtMs: 0, pendingLookup: null }
-      names.set(host, entry)
-      if (names.size > MAX_CACHED_NAMES) names.delete(names.keys().next().value!)
-    }
+    const entry = names.getOrInsertComputed(host, () => ({
+      addresses: [],
+      resolvedAtMs: Number.NEGATIVE_INFINITY,
+      expiresAtMs: 0,
+      pendingLookup: null,
+    }))
+    if (names.size > MAX_CACHED_NAMES) names.delete(names.keys().next().value!)
     if (entry.pendingLookup === null && now() < entry.expiresAtMs) return Promise.resolve(entry.addresses)
     return (entry.pendingLookup ??= refresh(host, entry))
   }

@@ -47,25 +47,20 @@ export type ConnectableTorrent = {
  */
 export type EncryptionPolicy = 'allow' | 'prefer' | 'require'
 
-export type ConnectionLimits = {
+const DEFAULT_CONNECTION_LIMITS = {
   /** Maximum number of connections across all torrents, including half-open ones. */
-  readonly maxConnections: number
+  maxConnections: 1000,
   /** Maximum number of outgoing connections that have not completed the handshake. */
-  readonly maxHalfOpen: number
+  maxHalfOpen: 50,
   /**
    * Maximum number of incoming connections that have not completed the handshake. The oldest is closed first.
    */
-  readonly maxIncomingHandshakes: number
-  /** Maximum number of incoming connections from one IP address that have not completed the handshake. */
-  readonly maxIncomingHandshakesPerIp: number
-}
-
-const DEFAULT_CONNECTION_LIMITS: ConnectionLimits = {
-  maxConnections: 1000,
-  maxHalfOpen: 50,
   maxIncomingHandshakes: 100,
+  /** Maximum number of incoming connections from one IP address that have not completed the handshake. */
   maxIncomingHandshakesPerIp: 8,
 }
+
+export type ConnectionLimits = Readonly<typeof DEFAULT_CONNECTION_LIMITS>
 /** Share of the connection limit that is reserved for outgoing connections. */
 const RESERVED_OUTGOING_FRACTION = 0.1
 const CONNECT_TIMEOUT_MS = 10_000
@@ -118,8 +113,6 @@ export class ConnectionManager {
   utp: UtpEndpoint | null = null
   /** True once a link names the peer port as its tracker (see self-tracker.ts). */
   respondsToAnnounces = false
-  /** Number of incoming connections rejected by a limit or the blocklist, for metrics. */
-  rejectedIncomingCount = 0
   /** Called with the remote address of each incoming TCP connection, before any limit applies. */
   onTcpAccepted: (address: string) => void = () => {}
 
@@ -353,7 +346,6 @@ export class ConnectionManager {
       this.openTransports.size >= maxConnections * (1 - RESERVED_OUTGOING_FRACTION) ||
       !this.admitIncomingHandshake(transport.address)
     ) {
-      this.rejectedIncomingCount++
       transport.close()
       return
     }

@@ -4,7 +4,6 @@
 import { existsSync } from 'node:fs'
 import type {
   AgentRow,
-  Command,
   Details,
   DetailsPart,
   Results,
@@ -25,18 +24,16 @@ import { publishPath } from './publish.ts'
 import type { Session } from './session.ts'
 import { resolveTorrentSource } from './sources.ts'
 import { CommandError } from './state/command-error.ts'
-import type { ControlledAgent, ControlPortCommandName, MediaFile } from './state/controlled-agent.ts'
+import type { CommandResult, ControlledAgent, MediaFile, SessionCommand } from './state/controlled-agent.ts'
 import { parsePeerAddress } from './state/priorities.ts'
 import type { PublishDirOrigin } from './state/state-store.ts'
 import { summarizeKeptFiles } from './status.ts'
 
-type SessionCommand = Exclude<Command, { command: ControlPortCommandName }>
 type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
 type OrganizingCommandName =
   | ('queue' | 'set-goal' | 'save-category' | 'remove-category' | 'set-category')
   | ('trackers' | 'reannounce' | 'replace-passkey' | 'import')
 type DatasetCommand = CommandOf<'datasets' | 'dataset-set' | 'dataset-remove'>
-type CommandResult = Results[keyof Results] | null
 
 type CommandHandlerOptions = {
   /** Runs the dataset commands. Null without --dataset-dir. */

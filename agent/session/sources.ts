@@ -130,9 +130,9 @@ export async function fetchExactSource(
   signal: AbortSignal,
   onError: (reason: string) => void,
 ): Promise<TorrentSource | null> {
-  const read = link === null ? null : readMagnet(link)
-  if (!read?.ok) return null
-  const { exactSources, infoHashV1, infoHashV2 } = read.magnet
+  const magnet = validMagnetOf(link)
+  if (magnet === null) return null
+  const { exactSources, infoHashV1, infoHashV2 } = magnet
   const urls = exactSources.filter((url) => /^https?:/i.test(url)).slice(0, MAX_XS_URLS_PER_MAGNET)
   const equals = (wanted: Uint8Array | null, response: Uint8Array | null): boolean =>
     wanted === null || wanted.toHex() === response?.toHex()
@@ -183,15 +183,13 @@ export function parseMagnetLink(link: string): TorrentSource {
  * arbitrary DNS lookups.
  */
 export function peersInMagnetLink(link: string | null): readonly Candidate[] {
-  const read = link === null ? null : readMagnet(link)
-  return read?.ok ? read.magnet.peers.filter(({ address }) => isIP(address) !== 0) : []
+  return validMagnetOf(link)?.peers.filter(({ address }) => isIP(address) !== 0) ?? []
 }
 
 /** Returns file priorities that skip all files outside the link's `so` selection (BEP 53). */
 export function filePrioritiesFromMagnet(link: string | null, { files }: Contents): TorrentRecord['files'] {
-  const read = link === null ? null : readMagnet(link)
-  const runs = read?.ok ? read.magnet.files : null
-  if (runs === null) return {}
+  const runs = validMagnetOf(link)?.files
+  if (!runs) return {}
   const skipped = files.flatMap(({ padding }, file) =>
     padding || runs.some(([first, last]) => file >= first && file <= last) ? [] : [[file, 'skip'] as const],
   )
@@ -220,4 +218,10 @@ export function readTorrent(bytes: Uint8Array, limits = METAINFO_LIMITS): Torren
   const { infoHashV1, infoHashV2, name, tiers, webSeeds } = read.metainfo
   const file = { bytes, contents: read.metainfo }
   return { infoHashV1, infoHashV2, name, tiers, webSeeds, link: null, file }
+}
+
+/** Returns the parsed link, or null if there is none or it is invalid. */
+function validMagnetOf(link: string | null): Magnet | null {
+  const read = link === null ? null : readMagnet(link)
+  return read?.ok ? read.magnet : null
 }

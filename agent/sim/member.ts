@@ -7,7 +7,7 @@ import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
 import type { PeerNumber, TorrentEffects, TorrentEvent } from '../torrent/state/events.ts'
 import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
-import { newTorrent, type Torrent, type TorrentSettings } from '../torrent/state/torrent.ts'
+import { Torrent, type TorrentSettings } from '../torrent/state/torrent.ts'
 import { blockReceiveMode, step } from '../torrent/step.ts'
 import type { SimulatedConnection, SimulatedPeerNetwork } from './world.ts'
 
@@ -69,7 +69,7 @@ export class SimulatedAgent {
     this.address = options.address
     this.peerId = random.bytes(20)
     const settings = { peerId: this.peerId, ...options.torrentSettings }
-    this.torrent = newTorrent(contents, options.initialBitfield, () => random.nextFraction(), settings)
+    this.torrent = new Torrent(contents, options.initialBitfield, () => random.nextFraction(), settings)
     this.effects = this.makeEffects()
     this.handleEvent({ kind: 'buffers', pieces: options.maxPieceBuffers })
   }

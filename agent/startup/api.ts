@@ -11,8 +11,9 @@ import { openCertificate, type WatchedCertificate } from '@skep/runtime/tls/cert
 import { enableTls } from '@skep/runtime/tls/server-tls.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { AccessControl, LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
+import type { ControlHttpResponse } from '../api/control/body.ts'
 import { ClusterProxy } from '../api/control/cluster-proxy.ts'
-import { type ControlHttpResponse, ControlServer } from '../api/control/server.ts'
+import { ControlServer } from '../api/control/server.ts'
 import { SAMPLE_INTERVAL_MS, SpeedHistory } from '../api/control/speed-history.ts'
 import { QbittorrentApi } from '../api/qbittorrent/server.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
@@ -65,7 +66,10 @@ export async function openControlApi(
     clusterProxy:
       colocatedCluster === null
         ? null
-        : new ClusterProxy(colocatedCluster.origins, await readClusterToken(colocatedCluster.tokenFile)),
+        : new ClusterProxy(
+            colocatedCluster.origins,
+            (await readFile(colocatedCluster.tokenFile, 'utf8')).trim(),
+          ),
     accessControl,
     qbittorrentApi: config.qbittorrentApi
       ? new QbittorrentApi({ agent, accessControl, log, usesLsd: config.lsd && !network.isProxied })
@@ -129,9 +133,6 @@ function probeHandlersOf(sources: MetricSources): ProbeHandlers {
     metrics: () => metrics.metrics(),
   }
 }
-
-/** Reads the cluster token that was issued for this agent. */
-const readClusterToken = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()
 
 /**
  * Loads the TLS certificate and logs its warnings periodically. Returns null if none is configured. Rejects

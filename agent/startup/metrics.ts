@@ -159,7 +159,7 @@ function countDhtRejections({ dht }: MetricSources): Counts {
   return Object.fromEntries(
     DHT_REJECT_COUNTER_LABELS.map(([counter, reason]) => [
       reason,
-      dht?.nodes.reduce((sum, { node }) => sum + node.counters[counter], 0) ?? 0,
+      dht?.nodes.reduce((sum, node) => sum + node.counters[counter], 0) ?? 0,
     ]),
   )
 }

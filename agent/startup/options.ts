@@ -21,6 +21,7 @@ import {
   OPTIONAL_INTERFACE,
   OPTIONAL_NAME,
   OPTIONAL_PROXY,
+  type OptionType,
   ORIGINS,
   optionalCountOption,
   PORT,
@@ -31,70 +32,10 @@ import {
 } from '@skep/runtime/options/values.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
-import type { EncryptionPolicy } from '../peer/connection-manager.ts'
 
+/** The value of each option. `OPTIONS` gives its type and meaning. */
 export type AgentConfig = {
-  /** The agent's display name, which is sent to peers. If null, no name is sent. */
-  readonly name: string | null
-  readonly dataDir: string
-  readonly downloadDir: string
-  readonly incompleteDir: string | null
-  /** The hooks: a command line or a webhook URL. They may contain a secret, so they must not be logged. */
-  readonly onComplete: string | null
-  readonly onError: string | null
-  readonly watchDir: string | null
-  readonly publishDir: string | null
-  readonly datasetDir: string | null
-  /** Hosts and networks with internal addresses from which datasets may be fetched. */
-  readonly internalOrigins: readonly string[]
-  readonly shareDirs: readonly string[]
-  readonly recheck: 'changed' | 'all'
-  readonly allocation: 'sparse' | 'full'
-  readonly listenHost: string
-  readonly listenPort: number
-  readonly portMapping: boolean
-  /** The only network interface that traffic to other machines may use, or null for any. */
-  readonly bindInterface: string | null
-  /** DNS servers that are queried through `bindInterface`. If empty, the system's servers are used. */
-  readonly dnsServers: readonly string[]
-  /** URL of the SOCKS5 proxy. It may contain a password, so it must not be logged. */
-  readonly proxy: string | null
-  /** Path of a file with the IP ranges that the agent does not talk to. */
-  readonly blocklist: string | null
-  readonly controlHost: string
-  readonly controlPort: number
-  readonly qbittorrentApi: boolean
-  readonly controlNames: readonly string[]
-  readonly controlOrigins: readonly string[]
-  readonly controlTokenFile: string | null
-  /** Path of the control port's TLS certificate (PEM). It must be set together with `tlsKey`. */
-  readonly tlsCert: string | null
-  readonly tlsKey: string | null
-  /** Origins of Web Push services that are allowed on private networks. */
-  readonly pushServices: readonly string[]
-  /** Contact for push service operators, as a `mailto:` or `https:` URL. */
-  readonly pushContact: string
-  readonly healthHost: string
-  readonly healthPort: number | null
-  readonly maxConnections: number
-  readonly maxTorrentConnections: number
-  readonly uploadSlots: number
-  readonly encryption: EncryptionPolicy
-  readonly utp: boolean
-  readonly trackers: readonly string[]
-  readonly clientKeyFile: string | null
-  /** Path of a PEM file with additional trusted CA certificates. */
-  readonly ca: string | null
-  readonly dht: 'off' | 'on' | 'fallback'
-  /** DHT bootstrap nodes. If empty, the well-known nodes are used. */
-  readonly dhtBootstrap: readonly string[]
-  readonly dhtReadOnly: boolean
-  readonly lsd: boolean
-  /** Global download limit in bytes per second. Null means unlimited. */
-  readonly maxDown: number | null
-  readonly maxUp: number | null
-  readonly logLevel: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal'
-  readonly logFormat: 'auto' | 'json' | 'pretty'
+  readonly [K in keyof typeof OPTIONS]: (typeof OPTIONS)[K]['type'] extends OptionType<infer T> ? T : never
 }
 
 const OPTION_GROUP_TITLES = {
@@ -103,7 +44,7 @@ const OPTION_GROUP_TITLES = {
   control: 'Control port, probes and logging',
 } as const
 
-const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
+const OPTIONS = {
   name: {
     flag: 'name',
     group: 'agent',
@@ -132,6 +73,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     default: null,
     description: 'Directory that holds new downloads until they are complete.',
   },
+  // The hooks may contain a secret, so they must not be logged.
   onComplete: {
     flag: 'on-complete',
     group: 'agent',
@@ -244,6 +186,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     defaultText: 'the servers in /etc/resolv.conf',
     description: 'DNS servers to query through --bind-interface.',
   },
+  // The URL may contain a password, so it must not be logged.
   proxy: {
     flag: 'proxy',
     group: 'peers',
@@ -469,7 +412,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     default: 'auto',
     description: 'Log format; auto means pretty on a terminal and json otherwise.',
   },
-}
+} as const satisfies Record<string, Record<'type', unknown> & Omit<Option<unknown>, 'type'>>
 
 export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
   options: OPTIONS,
@@ -523,14 +466,6 @@ export const colocatedAnnounceUrls = ({ SKEP_AGENT_BESIDE = '' }: NodeJS.Process
  */
 export const colocatedTrackerApiUrls = ({ SKEP_AGENT_SERVICE = '' }: NodeJS.ProcessEnv): readonly string[] =>
   SKEP_AGENT_SERVICE === '' ? [] : [SKEP_AGENT_SERVICE]
-
-/**
- * Returns the path of the client key that `skep start` provides for its tracker, or null if there is none.
- * The key is used only for configured trackers, never for a torrent's own.
- */
-export const colocatedClientKeyFile = ({
-  SKEP_AGENT_BESIDE_KEY_FILE: path,
-}: NodeJS.ProcessEnv): string | null => path || null
 
 /**
  * Returns the HTTP origins of the tracker replicas that `skep start` runs alongside this agent and the token

@@ -26,7 +26,7 @@ import { SharedDiskResources } from '../storage/io/disk.ts'
 import type { StartupContext } from './agent.ts'
 import { loadAnnounceSigner } from './client-key.ts'
 import { manageListenPort, openNetwork } from './network.ts'
-import { colocatedClientKeyFile } from './options.ts'
+
 import { startPortMapper } from './port-mapping.ts'
 import { listenWithPortFallback } from './ports.ts'
 import { loadOrCreateControlToken } from './token.ts'
@@ -42,9 +42,11 @@ export async function openSharedServices(
 ): Promise<Omit<SessionContext, 'verifiesLazily'>> {
   const { config, version, log, shutdownCleanups } = context
   const network = await openNetwork(context)
+  // `skep start` provides a key for its tracker. It is used only for configured trackers, never for a
+  // torrent's own.
   const signer =
     config.clientKeyFile === null
-      ? await loadAnnounceSigner(colocatedClientKeyFile(process.env), false)
+      ? await loadAnnounceSigner(process.env.SKEP_AGENT_BESIDE_KEY_FILE || null, false)
       : await loadAnnounceSigner(config.clientKeyFile, true)
   await trustCaFile(config.ca)
   const preallocate = config.allocation === 'full' ? createPreallocator() : null

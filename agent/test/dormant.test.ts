@@ -133,7 +133,7 @@ test('the DHT wakes a dormant torrent only for a peer that is new, and not the a
   config.dhtBootstrap.push(`127.0.0.1:${dht!.port}`)
   const seed = await startDormantSeed(t, { config })
   // Eight subnets must agree on the address, and loopback has only one.
-  seed.session.context.dht!.nodes[0]!.node.externalAddress = '127.0.0.1'
+  seed.session.context.dht!.nodes[0]!.externalAddress = '127.0.0.1'
   const wake = t.mock.method(seed.handle, 'wake', async () => null)
   const lookUp = async (): Promise<void> => {
     seed.handle.announceNow()

@@ -21,9 +21,6 @@ const REPLACE_SILENT_DUPLICATE_MS = 30_000
 /** Time that the remote side has to close one of two duplicate connections. */
 const DUPLICATE_CLOSE_GRACE_MS = 5000
 
-/** True if a connection with the address is allowed. Checked before the handshake. */
-export const admitsAddress = (t: Torrent, address: string): boolean => !t.candidates.isBanned(address)
-
 /** Handles a completed handshake by accepting or rejecting the peer. */
 export function onPeerConnected(t: Torrent, info: PeerInfo, effects: TorrentEffects): void {
   const peer = new Peer(info, t.contents.piecesCount, t.nowMs)

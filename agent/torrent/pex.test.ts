@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { decodePex, encodePex } from '@skep/wire/bittorrent/extensions.ts'
 import { makeFakeTorrentContents } from '../sim/world.ts'
 import type { TorrentEffects } from './state/events.ts'
-import { newTorrent } from './state/torrent.ts'
+import { Torrent } from './state/torrent.ts'
 import { step } from './step.ts'
 
 test('omits link-local addresses with a zone ID from PEX messages', () => {
@@ -14,7 +14,7 @@ test('omits link-local addresses with a zone ID from PEX messages', () => {
     get: (_, name) =>
       name === 'pex' ? (_to: number, ...args: [never, never]) => sent.push(encodePex(1, ...args)) : () => {},
   })
-  const t = newTorrent(makeFakeTorrentContents(4, 65_536), null, () => 0.5)
+  const t = new Torrent(makeFakeTorrentContents(4, 65_536), null, () => 0.5)
   const flags = { maxRequests: 0, uploadOnly: false, pex: true, metadataBytes: 0 }
   for (const [i, address] of ['10.0.0.1', 'fe80::1%eth0', '2001:db8::1'].entries()) {
     const peer = i + 1

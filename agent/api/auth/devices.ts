@@ -81,8 +81,9 @@ export class DeviceRegistry {
   }
 
   /** Returns the device that has this token, or null if there is none. */
-  findPrincipal(token: string): Principal | null {
-    return this.findByToken(token)
+  findPrincipal(token: string): Device | null {
+    const hash = hashSecret(token)
+    return this.devicesByName.values().find(({ stored }) => stored.tokenHash === hash) ?? null
   }
 
   *principals(): Iterable<Principal> {
@@ -105,7 +106,7 @@ export class DeviceRegistry {
   async pair({ code, name, token }: PairingRequest, network: string, nowMs: number): Promise<PairingReply> {
     const redeemed = this.pairingCodeState.redeemCode(code, network, nowMs)
     if (typeof redeemed === 'string') return { refused: redeemed }
-    const known = token === null ? null : this.findByToken(token)
+    const known = token === null ? null : this.findPrincipal(token)
     if (known !== null) return { token: token!, name: known.deviceName }
     if (this.devicesByName.size >= MAX_DEVICES)
       throw new CommandError(
@@ -185,11 +186,6 @@ export class DeviceRegistry {
     }
     await this.saveDevices()
     return revokedNames
-  }
-
-  private findByToken(token: string): Device | null {
-    const hash = hashSecret(token)
-    return [...this.devicesByName.values()].find(({ stored }) => stored.tokenHash === hash) ?? null
   }
 
   private saveDevices(): Promise<void> {

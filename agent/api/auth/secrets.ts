@@ -1,8 +1,8 @@
 // Hashing and constant-time comparison of secrets.
 
-import { createHash, timingSafeEqual } from 'node:crypto'
+import { hash, timingSafeEqual } from 'node:crypto'
 
-const sha256 = (text: string): Buffer => createHash('sha256').update(text).digest()
+const sha256 = (text: string): Buffer => hash('sha256', text, 'buffer')
 
 export const secretsEqual = (a: string, b: string): boolean => timingSafeEqual(sha256(a), sha256(b))
 

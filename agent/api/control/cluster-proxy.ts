@@ -5,7 +5,7 @@
 import { request as ask, type ClientRequest, type IncomingMessage, type ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
-import { readRequestBody } from './body.ts'
+import { readBody } from './body.ts'
 
 /**
  * Paths that are proxied: the Cluster service and the swarm listings. `AddToken` is excluded, because a
@@ -39,7 +39,7 @@ export class ClusterProxy {
   }
 
   async proxyCall(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const body = await readRequestBody(request, MAX_REQUEST_BYTES)
+    const body = await readBody(request, MAX_REQUEST_BYTES)
     if (body === null)
       return sendConnectError(response, 413, 'resource_exhausted', 'the request body is too large')
     const clientClosed = new AbortController()

@@ -6,19 +6,19 @@ import {
   type Command,
   type Details,
   type DetailsPart,
-  type DeviceRow,
   type FileRow,
-  type Media,
   type MessageFromAgent,
   type PairingOffer,
   type Reply,
-  type Results,
   readCommand,
 } from '@skep/wire/agent/control.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import { CommandError } from '../../session/state/command-error.ts'
-import type { ControlledAgent, PushApi } from '../../session/state/controlled-agent.ts'
+import type { CommandResult, ControlledAgent } from '../../session/state/controlled-agent.ts'
+import type { DeviceRegistry, Principal } from '../auth/devices.ts'
+import type { PushNotifier } from '../push/subscriptions.ts'
 import { DATA_SAVER_INTERVAL_MS, type FeedSubscriber, type StateFeed } from './feed.ts'
+import type { MediaServer } from './media.ts'
 import type { IdempotencyCache } from './result-cache.ts'
 import type { SpeedHistory } from './speed-history.ts'
 
@@ -40,8 +40,6 @@ const READ_ONLY_COMMANDS: readonly Command['command'][] = [
   ...(['list', 'show', 'export', 'browse', 'devices', 'push-key', 'statistics'] as const),
 ]
 
-export type CommandResult = Results[keyof Results] | null
-
 export type ControlSocket = {
   send(text: string): void
   /** Number of buffered bytes that the client has not read yet. */
@@ -49,37 +47,39 @@ export type ControlSocket = {
   close(code: number, reason: string): void
 }
 
-export type DeviceApi = {
-  issuePairingOffer(): PairingOffer
-  listDevices(): readonly DeviceRow[]
-  /** Returns the names of the revoked devices, or rejects with a command error. */
-  revoke(device: string): Promise<readonly string[]>
-}
-
-export type ControlConnectionOptions = {
-  readonly socket: ControlSocket
+/** What the control server and its connections both use. */
+export type ControlServices = {
   readonly agent: ControlledAgent
   readonly agentId: string
   readonly speedHistory: SpeedHistory
+  readonly devices: DeviceRegistry
+  /** Web Push operations. All of them reject with a command error on failure. */
+  readonly push: Pick<
+    PushNotifier,
+    'getVapidPublicKey' | 'subscribe' | 'unsubscribe' | 'sendTestNotification'
+  >
+  readonly now: () => number
+  /** Reports an unexpected exception thrown by a command or request. */
+  readonly onInternalError: (error: unknown, command: string) => void
+}
+
+export type ControlConnectionOptions = ControlServices & {
+  readonly socket: ControlSocket
+  /** The user or device that opened the connection. */
+  readonly principal: Principal
   readonly stateFeed: StateFeed
-  /** A feed that sends state updates less often, for clients in data-saver mode. */
+  /** The feed for clients that save data, which sends patches less often. */
   readonly dataSaverFeed: StateFeed
   readonly resultCache: IdempotencyCache<CommandResult>
-  readonly createMediaUrl: (infoHash: string, file: number) => Media
-  /** Pairs, lists and revokes devices on behalf of this connection's user or device. */
-  readonly devices: DeviceApi
-  readonly push: PushApi
-  /** The connection's device name, or null for the local user. */
-  readonly deviceName: string | null
-  readonly now: () => number
-  /** Reports an unexpected exception thrown by a command. */
-  readonly onInternalError: (error: unknown, command: string) => void
+  readonly mediaServer: MediaServer
+  readonly issuePairingOffer: () => PairingOffer
 }
 
 export class ControlConnection implements FeedSubscriber {
   private readonly options: ControlConnectionOptions
   private commandsInFlight = 0
-  private watchedTorrent: WatchedTorrent | null = null
+  /** Polls the details of the watched torrent. */
+  private watchTimer: NodeJS.Timeout | undefined
   private isClosed = false
 
   constructor(options: ControlConnectionOptions) {
@@ -118,7 +118,7 @@ export class ControlConnection implements FeedSubscriber {
   onClose(): void {
     this.isClosed = true
     this.unsubscribe()
-    this.watchTorrent(null, [], false)
+    clearInterval(this.watchTimer)
   }
 
   private sendMessage(message: MessageFromAgent): void {
@@ -176,7 +176,7 @@ export class ControlConnection implements FeedSubscriber {
   }
 
   private async runCommand(command: Command): Promise<CommandResult> {
-    const { agent, createMediaUrl, devices, push, deviceName } = this.options
+    const { agent, mediaServer, devices, push, principal } = this.options
     switch (command.command) {
       case 'subscribe':
         return null
@@ -193,17 +193,17 @@ export class ControlConnection implements FeedSubscriber {
       case 'statistics':
         return this.options.speedHistory.statistics
       case 'media':
-        return createMediaUrl(command.torrent, command.file)
+        return mediaServer.createSignedUrl(command.torrent, command.file, principal)
       case 'pair':
-        return devices.issuePairingOffer()
+        return this.options.issuePairingOffer()
       case 'devices':
-        return { devices: devices.listDevices() }
+        return { devices: devices.listDeviceRows(principal) }
       case 'revoke':
         return { revoked: await devices.revoke(command.device) }
       case 'push-key':
         return { publicKey: await push.getVapidPublicKey() }
       case 'push':
-        await push.subscribe(command.subscription, deviceName)
+        await push.subscribe(command.subscription, principal.deviceName)
         return null
       case 'push-end':
         await push.unsubscribe(command.endpoint)
@@ -223,8 +223,7 @@ export class ControlConnection implements FeedSubscriber {
     detailsParts: readonly DetailsPart[],
     dataSaver: boolean,
   ): void {
-    clearInterval(this.watchedTorrent?.pollTimer)
-    this.watchedTorrent = null
+    clearInterval(this.watchTimer)
     if (infoHash === null || this.isClosed) return
     if (this.options.agent.getTorrentDetails(infoHash, []) === null)
       throw new CommandError('unknown', `unknown torrent ${infoHash}`)
@@ -233,11 +232,9 @@ export class ControlConnection implements FeedSubscriber {
       detailsParts,
       lastSentFileRows: [],
       lastSentJsonByPart: new Map(),
-      pollTimer: undefined,
     }
-    this.watchedTorrent = watched
     this.sendChangedDetails(watched)
-    watched.pollTimer = setInterval(
+    this.watchTimer = setInterval(
       () => {
         try {
           this.sendChangedDetails(watched)
@@ -281,5 +278,4 @@ type WatchedTorrent = {
   /** The watched torrent's file rows as of the last update to the client. */
   lastSentFileRows: readonly FileRow[]
   readonly lastSentJsonByPart: Map<string, string>
-  pollTimer: NodeJS.Timeout | undefined
 }

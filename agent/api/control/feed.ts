@@ -105,8 +105,7 @@ export class StateFeed {
   }
 
   private pruneRemovedTorrents(): string[] {
-    const present = new Set<string>()
-    for (const { infoHash } of this.agent.listTorrentRows()) present.add(infoHash)
+    const present = new Set(Array.from(this.agent.listTorrentRows(), (row) => row.infoHash))
     const removed = [...this.lastRowsByInfoHash.keys()].filter((infoHash) => !present.has(infoHash))
     for (const infoHash of removed) this.lastRowsByInfoHash.delete(infoHash)
     return removed

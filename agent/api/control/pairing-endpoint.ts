@@ -6,11 +6,9 @@ import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 import { readPairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { DeviceRegistry } from '../auth/devices.ts'
-import { readRequestBody } from './body.ts'
+import { type ControlHttpResponse, readBody } from './body.ts'
 
 const MAX_REQUEST_BYTES = 2048
-
-type PairingHttpResponse = { readonly code: number; readonly text: string; readonly type?: string }
 
 /**
  * Handles a pairing request. Status 200 carries a `PairingReply`, even for a rejected code. Other statuses
@@ -20,9 +18,9 @@ export async function handlePairingRequest(
   request: IncomingMessage,
   devices: DeviceRegistry,
   nowMs: number,
-): Promise<PairingHttpResponse> {
+): Promise<ControlHttpResponse> {
   const network = ipNetworkKeyOf(request.socket.remoteAddress ?? '')
-  const body = await readRequestBody(request, MAX_REQUEST_BYTES)
+  const body = await readBody(request, MAX_REQUEST_BYTES)
   const parsed = body === null ? null : readPairingRequest(String(body))
   if (parsed === null) return { code: 400, text: 'a pairing request must be JSON with code and name\n' }
   try {

@@ -1,7 +1,7 @@
 // Caches command results by idempotency key, so that a command runs only once even if a client resends it
 // after reconnecting. The cache is bounded by age and size.
 
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import { CommandError } from '../../session/state/command-error.ts'
 
 /** Time for which a result is cached after the command arrived, in milliseconds. */
@@ -26,7 +26,7 @@ export class IdempotencyCache<T> {
    * used before with a different `request`.
    */
   runOnce(key: string, request: string, nowMs: number, execute: () => Promise<T>): Promise<T> {
-    const requestHash = createHash('sha256').update(request).digest('base64')
+    const requestHash = hash('sha256', request, 'base64')
     const known = this.entriesByIdempotencyKey.get(key)
     if (known !== undefined && nowMs - known.cachedAtMs < RESULT_TTL_MS) {
       if (known.requestHash === requestHash) return known.result

@@ -2,6 +2,7 @@
 // and is the agent's only user of the `ws` package. Rejects unknown origins (see auth/access.ts), slow
 // or oversized requests, and connections over a client's share (docs/decisions/0034-fair-shares.md).
 
+import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
@@ -19,16 +20,16 @@ import {
 import { PAIRING_PATH } from '@skep/wire/agent/pairing.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { WebUiFiles } from '../../../pwa/files.ts'
-import type { ControlledAgent, PushApi } from '../../session/state/controlled-agent.ts'
+import type { CommandResult } from '../../session/state/controlled-agent.ts'
 import type { AccessControl } from '../auth/access.ts'
-import { type DeviceRegistry, type Principal, slotOwnerOf } from '../auth/devices.ts'
+import { type Principal, slotOwnerOf } from '../auth/devices.ts'
+import type { ControlHttpResponse } from './body.ts'
 import { type ClusterProxy, isClusterApiPath, sendConnectError } from './cluster-proxy.ts'
-import { type CommandResult, ControlConnection, type ControlSocket, type DeviceApi } from './connection.ts'
+import { ControlConnection, type ControlServices, type ControlSocket } from './connection.ts'
 import { DATA_SAVER_INTERVAL_MS, StateFeed } from './feed.ts'
 import { MediaServer } from './media.ts'
 import { handlePairingRequest } from './pairing-endpoint.ts'
 import { IdempotencyCache } from './result-cache.ts'
-import type { SpeedHistory } from './speed-history.ts'
 
 /** Maximum number of control WebSockets. */
 const MAX_WEBSOCKETS = 64
@@ -55,15 +56,8 @@ const TLS_REQUIRED_MESSAGE = 'remote clients must use https:// or wss:// on this
 
 export const QBITTORRENT_API_PREFIX = '/api/v2/'
 
-export type ControlHttpResponse = { readonly code: number; readonly text: string; readonly type?: string }
-
-export type ControlServerOptions = {
-  readonly agent: ControlledAgent
-  readonly agentId: string
-  readonly speedHistory: SpeedHistory
+export type ControlServerOptions = ControlServices & {
   readonly accessControl: AccessControl
-  readonly devices: DeviceRegistry
-  readonly push: PushApi
   /** Returns the addresses at which the web UI is reachable, for a `PairingOffer`. */
   readonly webUiAddresses: () => Omit<PairingOffer, 'code' | 'expiresAt'>
   /** Handles a GET request for a health probe or the metrics. Resolves to null if the path is unknown. */
@@ -81,15 +75,12 @@ export type ControlServerOptions = {
         ): Promise<void>
       }
     | undefined
-  readonly now: () => number
   /** Proxy to the local tracker cluster, or null if there is none. */
   readonly clusterProxy: ClusterProxy | null
   /**
    * Enables TLS on the server's port and returns a function that closes all connections. Null disables TLS.
    */
   readonly enableTls: ((server: Server) => () => void) | null
-  /** Reports an unexpected exception thrown by a command or request. */
-  readonly onInternalError: (error: unknown, command: string) => void
 }
 
 export class ControlServer {
@@ -139,20 +130,10 @@ export class ControlServer {
   }
 
   /** Resolves to the bound port, or rejects if binding fails. */
-  listen(host: string, port: number): Promise<number> {
-    return new Promise((resolve, reject) => {
-      this.httpServer.once('error', reject)
-      this.httpServer.listen(port, host, () => {
-        this.httpServer.off('error', reject)
-        this.pingTimer = setInterval(() => this.pingConnections(), PING_INTERVAL_MS)
-        resolve((this.httpServer.address() as AddressInfo).port)
-      })
-    })
-  }
-
-  /** Number of open control WebSockets. */
-  get connectionCount(): number {
-    return this.pingStateByWebSocket.size
+  async listen(host: string, port: number): Promise<number> {
+    await once(this.httpServer.listen(port, host), 'listening')
+    this.pingTimer = setInterval(() => this.pingConnections(), PING_INTERVAL_MS)
+    return (this.httpServer.address() as AddressInfo).port
   }
 
   async stop(): Promise<void> {
@@ -342,27 +323,16 @@ export class ControlServer {
   }
 
   private createConnection(principal: Principal, socket: ControlSocket): ControlConnection {
-    const { agent, devices, push, now, onInternalError } = this.options
-    const deviceApi: DeviceApi = {
-      issuePairingOffer: () => this.issuePairingOffer(principal),
-      listDevices: () => devices.listDeviceRows(principal),
-      revoke: (device) => devices.revoke(device),
-    }
-    const { stateFeed, dataSaverFeed, resultCache } = this
+    const { stateFeed, dataSaverFeed, resultCache, mediaServer } = this
     return new ControlConnection({
+      ...this.options,
       socket,
-      agent,
-      agentId: this.options.agentId,
-      speedHistory: this.options.speedHistory,
+      principal,
       stateFeed,
-      resultCache,
-      createMediaUrl: (infoHash, file) => this.mediaServer.createSignedUrl(infoHash, file, principal),
-      devices: deviceApi,
-      now,
-      onInternalError,
-      push,
       dataSaverFeed,
-      deviceName: principal.deviceName,
+      resultCache,
+      mediaServer,
+      issuePairingOffer: () => this.issuePairingOffer(principal),
     })
   }
 

@@ -2,7 +2,7 @@
 // stored with the subscriptions in a file that only the agent's user can read. Subscriptions and pending
 // retries are limited, and a revoked device loses its subscription.
 
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import {
   newPushKeys,
   type PushKeys,
@@ -13,7 +13,6 @@ import {
 } from '@skep/runtime/push.ts'
 import type { AgentNotification } from '@skep/wire/agent/notification.ts'
 import { CommandError } from '../../session/state/command-error.ts'
-import type { PushApi } from '../../session/state/controlled-agent.ts'
 
 const MAX_SUBSCRIPTIONS = 200
 /** Maximum number of notifications waiting for a retry. */
@@ -38,7 +37,7 @@ export type PushNotifierOptions = Omit<PushOptions, 'keys'> & {
   readonly onSendError: (text: string) => void
 }
 
-export class PushNotifier implements PushApi {
+export class PushNotifier {
   private readonly options: PushNotifierOptions
   private keys: PushKeys | null
   private subscriptions: readonly StoredSubscription[]
@@ -50,6 +49,7 @@ export class PushNotifier implements PushApi {
     this.subscriptions = options.storedState?.browsers ?? []
   }
 
+  /** Returns the agent's VAPID public key. */
   async getVapidPublicKey(): Promise<string> {
     if (this.keys === null) {
       this.keys = newPushKeys()
@@ -58,6 +58,7 @@ export class PushNotifier implements PushApi {
     return this.keys.publicKey
   }
 
+  /** Adds a Web Push subscription. `device` is the paired device that owns it, or null for the local user. */
   async subscribe(subscription: PushSubscriptionInfo, device: string | null): Promise<void> {
     // A paired device has at most one push subscription, so a new one replaces the old.
     const others = this.subscriptions.filter(
@@ -82,6 +83,7 @@ export class PushNotifier implements PushApi {
     void this.retainSubscriptions((known) => known.device !== device).catch(() => {})
   }
 
+  /** Sends a test notification. Resolves once the push service has accepted it. */
   async sendTestNotification(endpoint: string): Promise<void> {
     const browser = this.subscriptions.find((known) => known.endpoint === endpoint)
     if (browser === undefined)
@@ -149,7 +151,7 @@ export class PushNotifier implements PushApi {
  * hide the infohash from the push service.
  */
 const pushTopicOf = (notification: AgentNotification): string =>
-  createHash('sha256')
-    .update('infoHash' in notification ? notification.infoHash : notification.kind)
-    .digest('base64url')
-    .slice(0, 32)
+  hash('sha256', 'infoHash' in notification ? notification.infoHash : notification.kind, 'base64url').slice(
+    0,
+    32,
+  )

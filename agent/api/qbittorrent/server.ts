@@ -9,7 +9,7 @@ import type { CommandHandler } from '../../session/handlers.ts'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { AccessControl } from '../auth/access.ts'
 import type { Principal } from '../auth/devices.ts'
-import { readRequestBody } from '../control/body.ts'
+import { readBody } from '../control/body.ts'
 import { QBITTORRENT_API_PREFIX } from '../control/server.ts'
 import { Backend } from './backend.ts'
 import { type ApiResponse, createEndpoints, type Endpoint, text } from './endpoints.ts'
@@ -90,8 +90,7 @@ export class QbittorrentApi {
     const endpoint = this.endpoints.get(path)
     if (endpoint === undefined) throw new ApiError(404, 'Not Found')
     checkMethod(request, endpoint.needsPost)
-    const count = this.requestCounts.get(principal) ?? { inFlight: 0 }
-    this.requestCounts.set(principal, count)
+    const count = this.requestCounts.getOrInsert(principal, { inFlight: 0 })
     if (count.inFlight >= MAX_REQUESTS_IN_FLIGHT)
       throw new ApiError(429, `${MAX_REQUESTS_IN_FLIGHT} requests are in progress, which is the limit`)
     count.inFlight++
@@ -144,8 +143,7 @@ function checkMethod({ method }: IncomingMessage, needsPost: boolean): void {
 }
 
 async function readForm(request: IncomingMessage, query: string, maxBytes: number): Promise<Form> {
-  const body =
-    Number(request.headers['content-length']) > maxBytes ? null : await readRequestBody(request, maxBytes)
+  const body = Number(request.headers['content-length']) > maxBytes ? null : await readBody(request, maxBytes)
   if (body === null) throw new ApiError(413, `the request body is larger than the limit of ${maxBytes} bytes`)
   return new Form(query, request.headers['content-type'], body)
 }

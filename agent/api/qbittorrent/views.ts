@@ -6,6 +6,7 @@ import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
 import type { CommandHandler } from '../../session/handlers.ts'
 import { parsePeerAddress } from '../../session/state/priorities.ts'
+import { countSetBits } from '../../torrent/state/bitfield.ts'
 
 const UNKNOWN_ETA_SECONDS = 8_640_000
 /** The values of a share limit that mean "use the global limit" and "no limit". */
@@ -125,8 +126,6 @@ export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs:
   const { hash, name, infohash_v1, infohash_v2, save_path, download_path, total_size, has_metadata } = fields
   const { seeding_time, time_active, eta } = timeFields(row, seedingGoal, nowMs)
   const nextAnnounceAt = trackers.find(({ nextAt }) => nextAt !== null)?.nextAt ?? nowMs
-  let piecesHave = 0
-  for (let byte of Uint8Array.fromBase64(pieces?.have ?? '')) for (; byte > 0; byte &= byte - 1) piecesHave++
   return {
     ...{ hash, name, infohash_v1, infohash_v2, save_path, download_path, total_size, has_metadata },
     ...{ seeding_time, time_elapsed: time_active, eta, private: row.private, is_private: row.private },
@@ -137,7 +136,7 @@ export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs:
     completion_date: fields.completion_on || -1,
     piece_size: info?.pieceLengthBytes ?? 0,
     pieces_num: info?.piecesCount ?? 0,
-    pieces_have: piecesHave,
+    pieces_have: countSetBits(Uint8Array.fromBase64(pieces?.have ?? '')),
     share_ratio: fields.ratio,
     total_downloaded: row.downloadedBytes,
     total_uploaded: row.uploadedBytes,

@@ -44,11 +44,9 @@ export type DhtOptions = {
   readonly readOnly: boolean
 }
 
-type AddressFamilyNode = { readonly family: Family; readonly node: DhtProtocolNode }
-
 export class Dht {
   private readonly options: DhtOptions
-  readonly nodes: readonly AddressFamilyNode[]
+  readonly nodes: readonly DhtProtocolNode[]
   private readonly lookupSchedule: DhtLookupSchedule
   private tickTimer: NodeJS.Timeout | undefined
   private nextBootstrapAtMs = 0
@@ -69,13 +67,10 @@ export class Dht {
     }
     this.nodes = udpPort.families.map((family) => {
       const id = decodeSavedState(options.savedState, family).id ?? randomBytes(20)
-      return {
-        family,
-        node: new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, performance.now()),
-      }
+      return new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, performance.now())
     })
     if (this.nodes.length === 2)
-      for (const [i, { node }] of this.nodes.entries()) node.otherFamilyNode = this.nodes[1 - i]!.node
+      for (const [i, node] of this.nodes.entries()) node.otherFamilyNode = this.nodes[1 - i]!
     this.unusedSavedState = options.savedState
     udpPort.onMessage((bytes, address, port) => {
       // Decoded messages refer to the datagram, whose memory the port reuses.
@@ -95,7 +90,7 @@ export class Dht {
   }
 
   private get hasNoNodes(): boolean {
-    return this.nodes.every(({ node }) => node.knownNodeCount === 0)
+    return this.nodes.every((node) => node.knownNodeCount === 0)
   }
 
   /** False while the mode is `off`. The DHT then sends nothing and ignores all datagrams. */
@@ -110,8 +105,8 @@ export class Dht {
 
   private pingSavedNodes(savedState: Uint8Array, now: number): void {
     this.unusedSavedState = null
-    for (const { family, node } of this.nodes) {
-      const { nodes } = decodeSavedState(savedState, family)
+    for (const node of this.nodes) {
+      const { nodes } = decodeSavedState(savedState, node.family)
       node.pingSavedNodes(nodes, now)
       // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
       if (nodes.length > 0) this.nextBootstrapAtMs = now + INITIAL_BOOTSTRAP_RETRY_MS
@@ -124,7 +119,7 @@ export class Dht {
 
   private nodeFor(address: string): DhtProtocolNode | undefined {
     const family = address.includes(':') ? 6 : 4
-    return this.nodes.find((familyNode) => familyNode.family === family)?.node
+    return this.nodes.find((node) => node.family === family)
   }
 
   private receive(bytes: Buffer, from: Endpoint): void {
@@ -142,7 +137,7 @@ export class Dht {
     if (!this.options.network.isUp || !this.isEnabled) return
     const now = performance.now()
     if (this.unusedSavedState !== null) this.pingSavedNodes(this.unusedSavedState, now)
-    for (const { node } of this.nodes) node.tick(now)
+    for (const node of this.nodes) node.tick(now)
     if (now >= this.nextBootstrapAtMs) void this.bootstrapIfNeeded(now)
     // Start no lookups while the routing tables are empty: they would fail at once and increase the backoff.
     const { hasNoNodes } = this
@@ -153,7 +148,7 @@ export class Dht {
     }
     const busy =
       (hasNoNodes && this.lookupSchedule.torrentCount > 0) ||
-      this.nodes.some(({ node }) => node.hasRunningLookups)
+      this.nodes.some((node) => node.hasRunningLookups)
     clearTimeout(this.tickTimer)
     if (!this.isClosed)
       this.tickTimer = setTimeout(() => this.tick(), busy ? BUSY_TICK_INTERVAL_MS : IDLE_TICK_INTERVAL_MS)
@@ -161,7 +156,7 @@ export class Dht {
 
   /** Queries the bootstrap nodes for each address family that knows too few nodes. */
   private async bootstrapIfNeeded(now: number): Promise<void> {
-    const toBootstrap = this.nodes.filter(({ node }) => node.needsBootstrap)
+    const toBootstrap = this.nodes.filter((node) => node.needsBootstrap)
     this.nextBootstrapAtMs = now + this.bootstrapRetryMs
     this.bootstrapRetryMs =
       toBootstrap.length === 0
@@ -171,9 +166,9 @@ export class Dht {
     this.pingsByHostName = []
     const found = await Promise.all(this.options.bootstrapHostPorts.map((text) => this.resolveHostPort(text)))
     if (this.isClosed) return
-    for (const { family, node } of toBootstrap)
+    for (const node of toBootstrap)
       node.bootstrap(
-        found.flat().filter(({ address }) => address.includes(':') === (family === 6)),
+        found.flat().filter(({ address }) => address.includes(':') === (node.family === 6)),
         performance.now(),
       )
   }
@@ -190,7 +185,7 @@ export class Dht {
     if (network.isProxied && isIP(host) === 0) {
       const transaction = randomBytes(4)
       this.pingsByHostName.push(transaction)
-      const { id } = this.nodes[0]!.node
+      const { id } = this.nodes[0]!
       udpPort.send(encodeQuery(transaction, id, { method: 'ping' }, true), port, host)
     }
     const isDefaultNode = DEFAULT_BOOTSTRAP_NODES.includes(hostPort)
@@ -209,7 +204,7 @@ export class Dht {
       if (shouldContinue()) torrent.subscriber.onDhtPeers(found.filter(isOther))
     }
     const searches = this.nodes.map(
-      ({ node }) =>
+      (node) =>
         new Promise<number>((onEnd) =>
           node.startPeerSearch(
             { infoHash, announcePort, translatePort, shouldContinue, onPeers, onEnd },
@@ -269,14 +264,14 @@ export class Dht {
   /** Returns the number of good nodes (BEP 5), or null while the DHT is off. */
   countGoodNodes(): number | null {
     if (!this.isEnabled) return null
-    return this.nodes.reduce((sum, { node }) => sum + node.countGoodNodes(performance.now()), 0)
+    return this.nodes.reduce((sum, node) => sum + node.countGoodNodes(performance.now()), 0)
   }
 
   encodeState(): Uint8Array {
     if (this.unusedSavedState !== null) return this.unusedSavedState
     const now = performance.now()
     const viewOf = (family: Family) => {
-      const node = this.nodes.find((familyNode) => familyNode.family === family)?.node
+      const node = this.nodes.find((node) => node.family === family)
       return node === undefined
         ? null
         : { id: node.id, nodes: node.closestNodes(node.id, MAX_SAVED_NODES, now) }
@@ -288,6 +283,6 @@ export class Dht {
     this.isClosed = true
     this.stopWatchingNetwork()
     clearTimeout(this.tickTimer)
-    for (const { node } of this.nodes) node.close()
+    for (const node of this.nodes) node.close()
   }
 }

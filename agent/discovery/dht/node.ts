@@ -119,6 +119,7 @@ export class DhtProtocolNode {
   readonly counters = { ...INITIAL_COUNTERS }
   /** The node for the other address family. Under BEP 32 a query can request nodes of both families. */
   otherFamilyNode: DhtProtocolNode | null = null
+  readonly family: Family
   private routingTable: RoutingTable
   private readonly options: DhtNodeOptions
   private readonly announcedPeerStore = new PeerStore(() => this.counters.evicted++)
@@ -141,6 +142,7 @@ export class DhtProtocolNode {
 
   constructor(options: DhtNodeOptions, now: number) {
     this.options = options
+    this.family = options.family
     this.routingTable = new RoutingTable(options.id)
     this.announceTokens = new AnnounceTokenIssuer(options.randomBytes, now)
     const seed = readTransactionId(options.randomBytes(4))
@@ -311,7 +313,7 @@ export class DhtProtocolNode {
     if (response === null) lookup.recordTimeout(candidate)
     else {
       if (candidate.id === null) this.isBootstrapped = true
-      const returnedNodes = (this.options.family === 4 ? response.nodes4 : response.nodes6) ?? []
+      const returnedNodes = (this.family === 4 ? response.nodes4 : response.nodes6) ?? []
       // Most implementations also list read-only nodes. Such a node would wait for its own response.
       const nodes = this.keepInScopeEndpoints(
         returnedNodes.slice(0, MAX_NODES_TAKEN_PER_RESPONSE),
@@ -439,7 +441,7 @@ export class DhtProtocolNode {
     this.routingTable.recordResponse({ id: response.id, ...from }, now)
     if (hasNoNodes && ![...this.runningLookups].some(({ peerSearch }) => peerSearch === null))
       this.startLookup(this.id, null, now)
-    const others = (this.options.family === 4 ? response.nodes6 : response.nodes4) ?? []
+    const others = (this.family === 4 ? response.nodes6 : response.nodes4) ?? []
     if (this.otherFamilyNode !== null && this.otherFamilyNode.knownNodeCount < K)
       for (const node of this.keepInScopeEndpoints(others.slice(0, K), from))
         this.otherFamilyNode.pingToAddNode(node, now)
@@ -490,7 +492,7 @@ export class DhtProtocolNode {
       this.announcedPeerStore.storePeer(target, { address: from.address, port: query.port || from.port }, now)
       return { id }
     }
-    const { family } = this.options
+    const { family } = this
     const want = query.want ?? { 4: family === 4, 6: family === 6 }
     const nodes = (wanted: Family): NodeInfo[] | undefined =>
       want[wanted]

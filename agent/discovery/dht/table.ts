@@ -7,7 +7,7 @@
 // A node is good if it has responded or queried us within 15 minutes, bad after two consecutive timeouts, and
 // otherwise questionable. A full bucket keeps new nodes as replacements for nodes that go bad.
 
-import type { NodeInfo } from '@skep/wire/bittorrent/dht.ts'
+import type { Endpoint, NodeInfo } from '@skep/wire/bittorrent/dht.ts'
 import {
   commonPrefixBits,
   compareDistance,
@@ -111,7 +111,7 @@ export class RoutingTable {
   }
 
   /** Records that a query to the node at `endpoint` timed out. */
-  recordTimeout(endpoint: { readonly address: string; readonly port: number }): void {
+  recordTimeout(endpoint: Endpoint): void {
     const node = this.nodesByEndpoint.get(endpointKey(endpoint))
     if (node === undefined) return
     node.consecutiveTimeouts++
@@ -208,7 +208,9 @@ export class RoutingTable {
   private insert(node: TableNode): void {
     const bucket = this.bucketOf(node.id)
     const same = bucket.nodes.find((other) => compareDistance(this.ownNodeId, other.id, node.id) === 0)
-    const neighbor = isLocalAddress(node.address) ? undefined : this.findNodeInSubnet(node.subnet)
+    const neighbor = isLocalAddress(node.address)
+      ? undefined
+      : this.nodesByEndpoint.values().find(({ subnet }) => subnet === node.subnet)
     for (const other of new Set([same, neighbor])) {
       if (other === undefined) continue
       if (!isBadNode(other)) return
@@ -231,11 +233,6 @@ export class RoutingTable {
     if (this.nodesByEndpoint.has(endpointKey(node))) return
     bucket.nodes.push(node)
     this.nodesByEndpoint.set(endpointKey(node), node)
-  }
-
-  private findNodeInSubnet(subnet: string): TableNode | undefined {
-    for (const node of this.nodesByEndpoint.values()) if (node.subnet === subnet) return node
-    return undefined
   }
 
   private remove(node: TableNode): void {
@@ -262,5 +259,4 @@ const isGoodNode = (node: TableNode, now: number): boolean =>
 const bucketCapacity = (sharedPrefixBits: number): number =>
   Math.max(K, FARTHEST_BUCKET_CAPACITY / 2 ** sharedPrefixBits)
 
-export const endpointKey = ({ address, port }: { readonly address: string; readonly port: number }): string =>
-  `${address}|${port}`
+export const endpointKey = ({ address, port }: Endpoint): string => `${address}|${port}`

@@ -60,7 +60,7 @@ export function openLocalDiscovery({
   const schedule = new LsdSchedule()
   const subscribers = new Map<string, (peers: readonly Peer[]) => void>()
   const senders = new MulticastSenders(network)
-  const listeners = new MulticastListeners(network, group, onMessage)
+  let listeners: Socket[] = []
   let [seen, ignored, second, count] = ['', 0, 0, 0]
   let batchTimer: NodeJS.Timeout | undefined
 
@@ -80,7 +80,9 @@ export function openLocalDiscovery({
     if (text !== seen) {
       seen = text
       senders.setInterfaces(now)
-      listeners.setInterfaces(now)
+      for (const socket of listeners) socket.close()
+      listeners = openListeners(network, group, now)
+      for (const socket of listeners) socket.on('message', (bytes, { address }) => onMessage(bytes, address))
       schedule.markAllUnannounced()
     }
     for (;;) {
@@ -127,56 +129,38 @@ export function openLocalDiscovery({
       clearInterval(timer)
       clearTimeout(batchTimer)
       senders.close()
-      listeners.close()
+      for (const socket of listeners.splice(0)) socket.close()
     },
   }
 }
 
 /**
- * One listening socket per address family. Each shares the multicast port with other programs and joins the
- * group on every interface.
+ * Opens one listening socket per address family. Each shares the multicast port with other programs and joins
+ * the group on every interface.
  */
-class MulticastListeners {
-  private readonly network: Network
-  private readonly group: MulticastGroup
-  private readonly onMessage: (bytes: Uint8Array, from: string) => void
-  private sockets: Socket[] = []
-
-  constructor(network: Network, group: MulticastGroup, onMessage: (bytes: Uint8Array, from: string) => void) {
-    this.network = network
-    this.group = group
-    this.onMessage = onMessage
-  }
-
-  setInterfaces(links: readonly NetworkInterface[]): void {
-    this.close()
-    for (const family of [4, 6] as const) {
-      const joined = links.filter((link) => link.family === family)
-      if (joined.length > 0) this.openSocketAndJoinGroup(family, joined)
-    }
-  }
-
-  private openSocketAndJoinGroup(family: 4 | 6, links: readonly NetworkInterface[]): void {
+function openListeners(
+  network: Network,
+  group: MulticastGroup,
+  links: readonly NetworkInterface[],
+): Socket[] {
+  const sockets: Socket[] = []
+  for (const [family, joined] of Map.groupBy(links, (link) => link.family)) {
     let socket: Socket
     try {
-      socket = this.network.bindUdp(family, { port: this.group.port, reuseAddr: true })
+      socket = network.bindUdp(family, { port: group.port, reuseAddr: true })
     } catch {
       // Another program holds the LSD port. Other peer sources still work.
-      return
+      continue
     }
-    this.sockets.push(socket)
-    socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))
-    for (const link of links)
+    sockets.push(socket)
+    for (const link of joined)
       try {
-        socket.addMembership(this.group[family], multicastInterfaceId(link))
+        socket.addMembership(group[family], multicastInterfaceId(link))
       } catch {
         // Skip an interface that cannot join the group: it has just disappeared or lacks multicast.
       }
   }
-
-  close(): void {
-    for (const socket of this.sockets.splice(0)) socket.close()
-  }
+  return sockets
 }
 
 /** Returns the `Host` header of an announce to the group (BEP 14). */

@@ -64,11 +64,7 @@ export class LsdSchedule {
       MAX_TORRENTS_PER_MESSAGE,
       Math.ceil((this.unannouncedInfoHashes.size + this.announcedAtMsByInfoHash.size) / MAX_BURST_MESSAGES),
     )
-    const due: string[] = []
-    for (const infoHash of this.unannouncedInfoHashes) {
-      if (due.length === max) break
-      due.push(infoHash)
-    }
+    const due = this.unannouncedInfoHashes.values().take(max).toArray()
     for (const [infoHash, atMs] of this.announcedAtMsByInfoHash) {
       if (due.length === max || nowMs - atMs < ANNOUNCE_INTERVAL_MS) break
       due.push(infoHash)

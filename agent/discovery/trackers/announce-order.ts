@@ -19,8 +19,7 @@ export class StoppingSessions {
   /** Registers a session that is sending `stopped`. Returns a function that unregisters it. */
   add(infoHashes: readonly Uint8Array[], session: StoppingAnnounceSession): () => void {
     const keys = infoHashes.map((infoHash) => infoHash.toHex())
-    for (const key of keys)
-      this.sessionsByInfoHash.set(key, (this.sessionsByInfoHash.get(key) ?? new Set()).add(session))
+    for (const key of keys) this.sessionsByInfoHash.getOrInsert(key, new Set()).add(session)
     return () => {
       for (const key of keys) {
         const sessions = this.sessionsByInfoHash.get(key)

@@ -227,8 +227,7 @@ export class TrackerTiers {
       MAX_RETRY_DELAY_MS,
       INITIAL_RETRY_DELAY_MS * 2 ** tracker.consecutiveFailures++,
     )
-    const requestedSeconds =
-      reply.kind === 'refused' && reply.retryAfterSeconds !== null ? reply.retryAfterSeconds : null
+    const requestedSeconds = reply.kind === 'refused' ? reply.retryAfterSeconds : null
     tracker.state = 'failing'
     tracker.warningOrError = reply.reason
     tracker.earliestReannounceAtMs = nowMs

@@ -207,10 +207,7 @@ export class UdpRequestStateMachine {
   }
 
   private getOrCreateEndpointState({ address, port }: Endpoint): TrackerEndpointState {
-    const key = endpointKey({ address, port })
-    const known = this.serversByEndpoint.get(key)
-    if (known !== undefined) return known
-    const server: TrackerEndpointState = {
+    const server = this.serversByEndpoint.getOrInsertComputed(endpointKey({ address, port }), () => ({
       address,
       port,
       acceptsAnySource: scopeOf(address) === 'multicast' || /^[^:]*[a-z][^:]*$/i.test(address),
@@ -220,8 +217,7 @@ export class UdpRequestStateMachine {
       unresponsiveAtMs: INFINITE_PAST_MS,
       pendingConnect: null,
       attemptsAwaitingConnect: new Set(),
-    }
-    this.serversByEndpoint.set(key, server)
+    }))
     // Evict the oldest endpoint at the limit. Pending requests to it keep their own reference and still work.
     if (this.serversByEndpoint.size > MAX_REMEMBERED_ENDPOINTS)
       this.serversByEndpoint.delete(this.serversByEndpoint.keys().next().value!)

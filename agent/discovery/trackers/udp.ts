@@ -47,17 +47,15 @@ export function openUdpTrackerClient(hosts: TrackerHosts, network: Network): Udp
     // A socket that is bound to an interface cannot reach loopback, so those trackers get their own.
     const options =
       network.interfaceName !== null && isLoopback(address) ? { address: LOOPBACK_ADDRESSES[family] } : {}
-    const key = `${family} ${options.address}`
-    const known = sockets.get(key)
-    if (known !== undefined) return known
-    const socket = network.openUdp(family, options)
-    requestBufferSizes(socket, RECEIVE_BUFFER_BYTES)
-    socket.on('message', (bytes, { address: from, port }) => {
-      requests.receive(now(), { address: from, port }, bytes)
-      wake()
+    return sockets.getOrInsertComputed(`${family} ${options.address}`, () => {
+      const socket = network.openUdp(family, options)
+      requestBufferSizes(socket, RECEIVE_BUFFER_BYTES)
+      socket.on('message', (bytes, { address: from, port }) => {
+        requests.receive(now(), { address: from, port }, bytes)
+        wake()
+      })
+      return socket
     })
-    sockets.set(key, socket)
-    return socket
   }
   const wake = (): void => {
     const next = requests.runTimersAndGetNextDueMs(now())

@@ -17,6 +17,7 @@ import { hash } from '../../storage/io/hashing/hash.ts'
 import { HASH_BYTES_BY_KIND } from '../../storage/io/hashing/job.ts'
 import type { HashPool } from '../../storage/io/hashing/pool.ts'
 import { preferredFilePaths } from '../../storage/ownership/place.ts'
+import { nonPadFileIndexes } from '../state/priorities.ts'
 import { InvalidSourceError, listSourceFiles, type SourceFile, statSourceFile } from './files.ts'
 import {
   defaultPieceLengthFor,
@@ -24,6 +25,7 @@ import {
   findPieceLengthError,
   HASH_KIND_BY_VERSION,
   layOutFiles,
+  type PieceHashes,
   type TorrentFields,
   type TorrentVersion,
 } from './info.ts'
@@ -98,11 +100,11 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   const hashes = await hashAllPieces(options, layout, sourcePaths)
   for (const file of sources.files)
     if (hasFileChanged(path, file)) throw fileChangedError(join(path, ...file.path))
-  const torrentFileBytes = encodeTorrentFile(layout.contents, hashes, options, hash)
+  const torrentFileBytes = encodeTorrentFile(layout.contents, hashes, options)
   const read = readMetainfo(torrentFileBytes, hash)
   if (!read.ok) throw new InvalidSourceError(`cannot create a torrent from ${path}: ${read.reason}`)
   const { metainfo } = read
-  const dataFiles = [...metainfo.files.keys()].filter((file) => !metainfo.files[file]!.padding)
+  const dataFiles = nonPadFileIndexes(metainfo)
   const defaults = await preferredFilePaths(metainfo, dirname(path), { published: true })
   const sourceByFile = dataFiles.map((file, i) => [file, sourcePaths[i]!] as const)
   const customPaths = Object.fromEntries(
@@ -159,11 +161,11 @@ async function hashAllPieces(
   }: CreateTorrentOptions,
   layout: FileLayout,
   sourcePaths: readonly string[],
-): Promise<{ sha1: Uint8Array | null; merkleRoots: Uint8Array | null }> {
+): Promise<PieceHashes> {
   const { piecesCount, files } = layout.contents
   const sha1 = version === 'v2' ? null : new Uint8Array(piecesCount * HASH_BYTES_BY_KIND.sha1)
   const merkleRoots = version === 'v1' ? null : new Uint8Array(piecesCount * NODE_BYTES)
-  const dataFiles = [...files.keys()].filter((file) => !files[file]!.padding)
+  const dataFiles = nonPadFileIndexes(layout.contents)
   const names = new Map(dataFiles.map((file, i) => [file, sourcePaths[i]!]))
   const fileHandles = new FileHandleCache(MAX_OPEN_FILES)
   const ledger = new OwnershipLedger(layout.contents)

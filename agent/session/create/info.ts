@@ -2,12 +2,7 @@
 // libtorrent and mktorrent, so the same files get the same info-hash with any of these tools.
 
 import { type Encodable, encode, latin1 } from '../../../lib/wire/bittorrent/bencode.ts'
-import {
-  type ContentFile,
-  type Contents,
-  type Hash,
-  METAINFO_LIMITS,
-} from '../../../lib/wire/bittorrent/contents.ts'
+import { type ContentFile, type Contents, METAINFO_LIMITS } from '../../../lib/wire/bittorrent/contents.ts'
 import {
   LEAF_BYTES,
   merkleRoot,
@@ -15,6 +10,7 @@ import {
   treeHeightFor,
   treeWidthFor,
 } from '../../../lib/wire/bittorrent/merkle.ts'
+import { hash } from '../../storage/io/hashing/hash.ts'
 import type { SourceFile } from './files.ts'
 
 export type TorrentVersion = 'v1' | 'v2' | 'hybrid'
@@ -117,7 +113,6 @@ export function encodeTorrentFile(
   contents: Contents,
   { sha1, merkleRoots }: PieceHashes,
   fields: TorrentFields,
-  hash: Hash,
 ): Uint8Array {
   const { trackerTiers = [], webSeeds = [], comment, createdBy, createdAtUnixSeconds } = fields
   const layers = new Map<string, Uint8Array>()
@@ -129,7 +124,7 @@ export function encodeTorrentFile(
     ...(sha1 === null ? {} : { pieces: sha1, ...buildV1FileFields(contents) }),
     ...(merkleRoots === null
       ? {}
-      : { 'meta version': 2, 'file tree': buildV2FileTree(contents, merkleRoots, layers, hash) }),
+      : { 'meta version': 2, 'file tree': buildV2FileTree(contents, merkleRoots, layers) }),
   }
   return encode({
     announce: urls[0],
@@ -161,12 +156,7 @@ type FileTree = Map<string, Encodable>
  * Builds the v2 file tree. Also fills `layers` with the piece layers, which are stored outside the info
  * dictionary.
  */
-function buildV2FileTree(
-  contents: Contents,
-  roots: Uint8Array,
-  layers: Map<string, Uint8Array>,
-  hash: Hash,
-): FileTree {
+function buildV2FileTree(contents: Contents, roots: Uint8Array, layers: Map<string, Uint8Array>): FileTree {
   const tree: FileTree = new Map()
   for (const file of contents.files) {
     if (file.padding) continue
@@ -177,7 +167,7 @@ function buildV2FileTree(
       folder.set(toBencodeKey(name), inner)
       folder = inner
     }
-    const root = computePiecesRoot(contents, file, roots, layers, hash)
+    const root = computePiecesRoot(contents, file, roots, layers)
     const encoded = { attr: bep47AttributeOf(file), length: file.lengthBytes, 'pieces root': root }
     folder.set(toBencodeKey(path.at(-1)!), { '': encoded })
   }
@@ -193,7 +183,6 @@ function computePiecesRoot(
   { offsetBytes, lengthBytes }: ContentFile,
   roots: Uint8Array,
   layers: Map<string, Uint8Array>,
-  hash: Hash,
 ): Uint8Array | undefined {
   if (lengthBytes === 0) return undefined
   const first = offsetBytes / pieceLengthBytes

@@ -9,23 +9,15 @@ import type {
   Results,
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
-import type { PushSubscriptionJson } from '@skep/wire/agent/control-fields.ts'
 
 /** Commands that the control port handles itself instead of passing them to `runCommand`. */
 export type ControlPortCommandName =
   | ('subscribe' | 'unsubscribe' | 'watch' | 'media' | 'pair' | 'devices' | 'revoke' | 'statistics')
   | ('push-key' | 'push' | 'push-end' | 'push-test')
 
-/** Web Push operations. All methods reject with a command error on failure. */
-export type PushApi = {
-  /** Returns the agent's VAPID public key. */
-  getVapidPublicKey(): Promise<string>
-  /** Adds a Web Push subscription. `device` is the paired device that owns it, or null for the local user. */
-  subscribe(subscription: PushSubscriptionJson, device: string | null): Promise<void>
-  unsubscribe(endpoint: string): Promise<void>
-  /** Sends a test notification. Resolves once the push service has accepted it. */
-  sendTestNotification(endpoint: string): Promise<void>
-}
+export type SessionCommand = Exclude<Command, { command: ControlPortCommandName }>
+
+export type CommandResult = Results[keyof Results] | null
 
 export type ControlledAgent = {
   getAgentRow(): AgentRow
@@ -40,10 +32,7 @@ export type ControlledAgent = {
    * Executes a command, or rejects with a command error. Long-running commands call `progress` with a value
    * from 0 to 1.
    */
-  runCommand(
-    command: Exclude<Command, { command: ControlPortCommandName }>,
-    progress: (part: number) => void,
-  ): Promise<Results[keyof Results] | null>
+  runCommand(command: SessionCommand, progress: (part: number) => void): Promise<CommandResult>
   /**
    * Returns a torrent's file for streaming, or null if the torrent or file does not exist. Throws a command
    * error if the file cannot be read at the moment.

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { makeFakeTorrentContents } from '../../sim/world.ts'
 import type { PeerNumber, TorrentEffects } from '../state/events.ts'
 import type { Peer } from '../state/peer.ts'
-import { newTorrent, type Torrent } from '../state/torrent.ts'
+import { Torrent } from '../state/torrent.ts'
 import { step } from '../step.ts'
 
 const PIECE_COUNT = 400
@@ -49,7 +49,7 @@ class SimulatedDownload {
     this.effects = new Proxy(known as TorrentEffects, {
       get: (target, name) => target[name as keyof TorrentEffects] ?? (() => {}),
     })
-    this.torrent = newTorrent(makeFakeTorrentContents(PIECE_COUNT, PIECE_BYTES), null, () => 0.5)
+    this.torrent = new Torrent(makeFakeTorrentContents(PIECE_COUNT, PIECE_BYTES), null, () => 0.5)
     this.handleEvent({ kind: 'buffers', pieces: 64 })
     for (let peer = 1; peer <= seeders; peer++) this.connectSeeder(peer)
   }

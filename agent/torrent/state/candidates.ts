@@ -161,9 +161,11 @@ export class CandidatePeerList {
   }
 
   private trustsPexFrom(pexSource: PeerNumber): boolean {
-    let pexStats = this.pexStats.get(pexSource)
-    if (pexStats === undefined)
-      this.pexStats.set(pexSource, (pexStats = { storedCount: 0, unreachableCount: 0, connectedCount: 0 }))
+    const pexStats = this.pexStats.getOrInsert(pexSource, {
+      storedCount: 0,
+      unreachableCount: 0,
+      connectedCount: 0,
+    })
     return (
       pexStats.storedCount < MAX_PEX_ENTRIES_PER_PEER &&
       (pexStats.connectedCount > 0 || pexStats.unreachableCount < MAX_UNREACHABLE_PEX_ENTRIES)

@@ -8,7 +8,6 @@ import type { PeerNumber, PeerRank } from './events.ts'
 import { InFlightPieces } from './in-flight.ts'
 import type { Peer } from './peer.ts'
 import { PiecePicker } from './picker.ts'
-import { priorityOfPieces } from './priorities.ts'
 
 export type TorrentSettings = {
   /** Number of peers unchoked at once, including the optimistic unchoke. */
@@ -17,8 +16,6 @@ export type TorrentSettings = {
   maxConnections: number
   /** Our 20-byte peer ID, used to detect connections to ourselves. */
   peerId: Uint8Array
-  /** File priorities: 0 skip, 1 low, 2 normal, 3 high. Null means normal for all files. */
-  filePriorities: readonly number[] | null
   /** SHA-1 function for computing allowed fast sets (BEP 6). Null disables them. */
   sha1: ((bytes: Uint8Array) => Uint8Array) | null
 }
@@ -27,7 +24,6 @@ const DEFAULT_TORRENT_SETTINGS: TorrentSettings = {
   uploadSlots: 8,
   maxConnections: 200,
   peerId: new Uint8Array(),
-  filePriorities: null,
   sha1: null,
 }
 
@@ -52,7 +48,7 @@ export class Torrent {
   /** True if blocks or buffers became free in this step. Waiting peers then get requests at its end. */
   needsPipelineRefill = false
   /** Piece priorities from 0 to 3, or null if all are normal. */
-  piecePriorities: Uint8Array | null
+  piecePriorities: Uint8Array | null = null
   /** Streaming readers, by an ID that the I/O layer assigns. */
   readonly streamingReaders = new Map<number, StreamingPieceRange>()
   /** In sequential mode, the range of pieces still to download in order. Null for rarest-first. */
@@ -85,6 +81,10 @@ export class Torrent {
   optimisticPeer: PeerNumber = 0
   roundsSinceOptimisticRotation = 0
 
+  /**
+   * Creates a torrent. `have` is the bitfield of complete pieces, or null for none. `random` returns a number
+   * in [0, 1).
+   */
   constructor(
     contents: Contents,
     have: Uint8Array | null,
@@ -99,7 +99,6 @@ export class Torrent {
       have === null ? new Uint8Array(bitfieldByteLength(contents.piecesCount)) : new Uint8Array(have)
     this.verifiedPieceCount = countSetBits(this.have)
     this.picker = new PiecePicker(contents.piecesCount, this.have, random)
-    this.piecePriorities = priorityOfPieces(contents, this.settings.filePriorities)
     this.candidates = new CandidatePeerList(contents.private)
     this.inFlightPieces = new InFlightPieces(contents.piecesCount, contents.pieceLengthBytes)
     this.rebuildPicker()
@@ -138,17 +137,6 @@ export class Torrent {
     return pieceBytes(this.contents, piece)
   }
 }
-
-/**
- * Creates a torrent. `have` is the bitfield of complete pieces, or null for none. `random` returns a number
- * in [0, 1).
- */
-export const newTorrent = (
-  contents: Contents,
-  have: Uint8Array | null,
-  random: () => number,
-  settings: Partial<TorrentSettings> = {},
-): Torrent => new Torrent(contents, have, random, settings)
 
 /** The inclusive range of pieces that a streaming reader wants. */
 export type StreamingPieceRange = { first: number; last: number }
