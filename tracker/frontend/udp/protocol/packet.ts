@@ -40,7 +40,8 @@ const { AWAIT_COMMIT, FORWARD, isSuccess, RETRY_READ } = outcomes
 const { ACTION_ANNOUNCE, ACTION_CONNECT, ACTION_ERROR, EVENT_COMPLETED, EVENT_STARTED, EVENT_STOPPED } = bep15
 const { looksLikeConnect, PROTOCOL_ID_WORD1, PROTOCOL_ID_WORD0, ACTION_SCRAPE, swapBytes32 } = bep15
 
-const TRUNCATED_MESSAGE = 'truncated announce or scrape request'
+/** qbit-manage deletes a torrent whose tracker error has the word "truncated". */
+const TRUNCATED_MESSAGE = 'incomplete announce or scrape request'
 const RESPONSE_HEADER_WORDS = 5
 
 export type PacketHandlerOptions = Omit<PipelineOptions, 'commitQueue'> & {

@@ -195,8 +195,8 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
       const response = await c.request(bytes, 77)
       assert.match(response.kind === 'error' ? response.message : response.kind, pattern)
     }
-    await expectError(good.subarray(0, ANNOUNCE_BYTES - 1), /truncated/)
-    await expectError(good.subarray(0, 16), /truncated/)
+    await expectError(good.subarray(0, ANNOUNCE_BYTES - 1), /^incomplete/)
+    await expectError(good.subarray(0, 16), /^incomplete/)
     const action = good.slice()
     action[11] = 9
     await expectError(action, /unknown action/)
