@@ -92,6 +92,8 @@ async function assertFitsZoomed(page: Page, { viewport, ...device }: Device): Pr
   const size = (text: string) => page.evaluate(`document.documentElement.style.fontSize = '${text}'`)
   if ('isMobile' in device) await size('200%')
   else await page.setViewportSize({ width: viewport.width / 2, height: viewport.height / 2 })
+  // Plots follow a `ResizeObserver`, which runs after the callbacks of the next frame.
+  await page.evaluate('new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))')
   await assertNoOverflow(page)
   if ('isMobile' in device) await size('')
   else await page.setViewportSize(viewport)
