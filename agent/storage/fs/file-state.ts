@@ -60,7 +60,7 @@ export class FileState extends FileStatSnapshot {
   }
 
   /** The creation time, or 0 if the file system has none. */
-  get birthTimeNs() {
+  get creationTimeNs() {
     return this.word(6)
   }
 
@@ -74,7 +74,7 @@ export class FileState extends FileStatSnapshot {
 
   /** Identifies the file on its device, as `INODE:BTIME`. */
   get fileId() {
-    return `${this.inode}:${this.birthTimeNs}`
+    return `${this.inode}:${this.creationTimeNs}`
   }
 }
 
@@ -174,7 +174,7 @@ export const sameInode = (a: FileState, b: FileState): boolean => a.device === b
  * because a remount can renumber inodes. If the file system has no creation times, the inode is compared.
  */
 export const matchesStoredFileId = (now: FileState, id: string | undefined): boolean =>
-  now.birthTimeNs === 0n ? id === now.fileId : id?.endsWith(`:${now.birthTimeNs}`) === true
+  now.creationTimeNs === 0n ? id === now.fileId : id?.endsWith(`:${now.creationTimeNs}`) === true
 
 /** File timestamps come from a coarse clock that lags by up to one kernel tick. */
 const FILE_CLOCK_MAX_LAG_MS = 10

@@ -159,7 +159,7 @@ export function decideImportedFile(
   const belongsToClient =
     savedBytes > 0 ||
     (lengthBytes === 0 && facts.torrentHasPieces) ||
-    (history.downloadedBytes > 0 && currentStat.birthTimeNs >= earliestFileTimestampNs(history.addedAt))
+    (history.downloadedBytes > 0 && currentStat.creationTimeNs >= earliestFileTimestampNs(history.addedAt))
   const isWritable = !currentStat.isSymlink && (currentStat.mode & 0o222) !== 0 && !facts.isUsedByOtherTorrent
   if (!belongsToClient || !facts.isInAllowedDirectory || size > lengthBytes || !(isComplete || isWritable))
     return { role: 'none', isTrusted: false }
