@@ -35,8 +35,7 @@ const MAX_PIECES_BEFORE_METADATA = 2 ** 21
 
 /** An input to the state machine that downloads a torrent's metadata from peers (BEP 9). */
 export type MetadataInputEvent =
-  | TorrentEvent
-  | { readonly kind: 'metadata'; readonly peer: PeerNumber; readonly message: MetadataMessage }
+  TorrentEvent | { readonly kind: 'metadata'; readonly peer: PeerNumber; readonly message: MetadataMessage }
 
 export type MetadataEffects = Pick<TorrentEffects, 'sendBitfield' | 'connect' | 'disconnect'> & {
   requestMetadataPart(peer: PeerNumber, part: number): void

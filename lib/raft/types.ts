@@ -126,8 +126,7 @@ export type RaftErrorCode =
   | 'bad-config'
 
 export type Result =
-  | { readonly ok: true }
-  | { readonly ok: false; readonly code: RaftErrorCode; readonly message: string }
+  { readonly ok: true } | { readonly ok: false; readonly code: RaftErrorCode; readonly message: string }
 
 export type GroupOptions = {
   readonly id: number

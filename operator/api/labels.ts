@@ -74,14 +74,7 @@ export const CERT_HOSTS_HASH_ANNOTATION = 'skep.dev/certificate-names'
 export const CERT_RENEWAL_TIME_ANNOTATION = 'skep.dev/renew-after'
 
 export type ClusterComponent =
-  | 'replica'
-  | 'peers'
-  | 'udp'
-  | 'http'
-  | 'replica-udp'
-  | 'replica-http'
-  | 'job'
-  | 'backup'
+  'replica' | 'peers' | 'udp' | 'http' | 'replica-udp' | 'replica-http' | 'job' | 'backup'
 
 /** Returns the labels that never change during a cluster's lifetime, for use in selectors. */
 export const selectorLabels = (cluster: string, part: ClusterComponent): Record<string, string> => ({

@@ -68,12 +68,7 @@ export type ObservedSharding = {
 }
 
 export type OwnedObjectKind =
-  | 'ConfigMap'
-  | 'Secret'
-  | 'ServiceAccount'
-  | 'Service'
-  | 'PodDisruptionBudget'
-  | 'StatefulSet'
+  'ConfigMap' | 'Secret' | 'ServiceAccount' | 'Service' | 'PodDisruptionBudget' | 'StatefulSet'
 /** An owned Kubernetes object that is missing or differs from its desired state. */
 export type DriftedObject = {
   readonly kind: OwnedObjectKind

@@ -21,10 +21,7 @@ export const COMMIT_OUTCOME_UNKNOWN = 3
  */
 export const MOVED = 4
 export type ChangeCommitResult =
-  | typeof APPLIED
-  | typeof REFUSED
-  | typeof COMMIT_OUTCOME_UNKNOWN
-  | typeof MOVED
+  typeof APPLIED | typeof REFUSED | typeof COMMIT_OUTCOME_UNKNOWN | typeof MOVED
 
 const INT32_WORDS_PER_RECORD = 4
 

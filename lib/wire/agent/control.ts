@@ -43,8 +43,7 @@ import type { Reachability } from './reachability.ts'
  * slot. Both occur only if `Settings.queue` sets a limit. `checking` includes moving files.
  */
 export type TorrentState =
-  | ('metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed')
-  | ('queued' | 'stalled')
+  ('metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed') | ('queued' | 'stalled')
 /** `skip` means that the file is not downloaded. */
 export type FilePriority = 'skip' | 'low' | 'normal' | 'high'
 /** `pin`: always connected and unchoked. `boost`: unchoked before others. `ban`: never connected. */

@@ -24,8 +24,7 @@ export type PairingRequest = {
  */
 export type PairingRefusal = 'wrong' | 'late' | 'used' | 'tries'
 export type PairingReply =
-  | { readonly token: string; readonly name: string }
-  | { readonly refused: PairingRefusal }
+  { readonly token: string; readonly name: string } | { readonly refused: PairingRefusal }
 
 /** Creates a code from `PAIRING_CODE_LENGTH` random bytes. */
 export const createPairingCode = (random: Uint8Array): string =>

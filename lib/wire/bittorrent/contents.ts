@@ -61,8 +61,7 @@ export type Contents = {
 }
 
 export type ReadContentsResult =
-  | { readonly ok: true; readonly contents: Contents }
-  | { readonly ok: false; readonly reason: string }
+  { readonly ok: true; readonly contents: Contents } | { readonly ok: false; readonly reason: string }
 
 /** Depth and values are libtorrent's defaults. Each directory level of a v2 torrent adds to the depth. */
 export const METAINFO_LIMITS: BencodeLimits = {

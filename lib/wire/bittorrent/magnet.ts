@@ -26,8 +26,7 @@ export type Magnet = {
 }
 
 export type ReadMagnetResult =
-  | { readonly ok: true; readonly magnet: Magnet }
-  | { readonly ok: false; readonly reason: string }
+  { readonly ok: true; readonly magnet: Magnet } | { readonly ok: false; readonly reason: string }
 
 /** Maximum link length in characters. */
 const MAX_LINK_LENGTH = 64 * 1024

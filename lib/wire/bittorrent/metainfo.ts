@@ -38,8 +38,7 @@ export type Metainfo = Contents & {
 }
 
 export type ReadMetainfoResult =
-  | { readonly ok: true; readonly metainfo: Metainfo }
-  | { readonly ok: false; readonly reason: string }
+  { readonly ok: true; readonly metainfo: Metainfo } | { readonly ok: false; readonly reason: string }
 
 /** Maximum number of tracker URLs, and of web seeds. Further ones are ignored. */
 const MAX_URLS = 256

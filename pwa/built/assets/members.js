@@ -1,1 +1,1 @@
-import{f as e,r as t}from"./api.js";async function n(){let n=await t(`Status`),r=(n.raft?.members??[]).filter(({name:e})=>e!==n.name),i=await Promise.all(r.map(({name:e})=>t(`Status`,{},e).catch(()=>null)));return t=>e(t,[n,...i])??t}export{n as memberNameResolver};
+import{f as e,r}from"./api.js";async function n(){let n=await r(`Status`),t=(n.raft?.members??[]).filter(({name:e})=>e!==n.name),i=await Promise.all(t.map(({name:e})=>r(`Status`,{},e).catch(()=>null)));return r=>e(r,[n,...i])??r}export{n as memberNameResolver};

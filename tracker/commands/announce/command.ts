@@ -124,8 +124,7 @@ export async function announceTo(
 }
 
 type PeerVisibilityResult =
-  | { kind: 'seen'; result: Omit<UrlResult, 'url'> }
-  | { kind: 'failed'; reason: string }
+  { kind: 'seen'; result: Omit<UrlResult, 'url'> } | { kind: 'failed'; reason: string }
 
 type RetryLimits = { readonly timeoutMs: number; readonly maxAttempts: number }
 

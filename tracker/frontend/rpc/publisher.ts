@@ -44,9 +44,7 @@ type ForwardedPublication = {
   readonly permission: RpcPermission
 }
 type ForwardedResult =
-  | { readonly registration: JsonValue }
-  | { readonly code: Code; readonly message: string }
-  | null
+  { readonly registration: JsonValue } | { readonly code: Code; readonly message: string } | null
 
 export type PublisherOptions = {
   readonly shards?: ShardClient

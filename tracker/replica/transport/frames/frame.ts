@@ -199,12 +199,7 @@ export const writeHeader = (
  * unknown.
  */
 export type FrameError =
-  | 'not a frame'
-  | 'unknown kind'
-  | 'unknown flags'
-  | 'too long'
-  | 'bad member'
-  | typeof OLD_RELEASE_ERROR
+  'not a frame' | 'unknown kind' | 'unknown flags' | 'too long' | 'bad member' | typeof OLD_RELEASE_ERROR
 
 /** Validates the header at `at`. Returns the body length, or the reason why it is invalid. */
 export const bodyLengthOrHeaderError = (
