@@ -26,7 +26,7 @@ export const DATA_LOSS_CONFIRMATION_TEXT = 'I accept losing what only the lost r
 export const OPERATOR_ANNOTATION = 'skep.dev/operator'
 /** TrackerCluster annotation with a hash of the spec that a Helm 3 release applied. */
 export const RELEASE_SPEC_ANNOTATION = 'skep.dev/release-spec'
-/** Returns the TrackerCluster annotation that names the TorrentPolicy that has last written a list. */
+/** Returns the TrackerCluster annotation for the TorrentPolicy that last wrote a list: `CLUSTER_UID/NAME`. */
 export const policyAnnotationOf = (list: string): string => `skep.dev/${list.toLowerCase()}-policy`
 export const CLUSTER_FINALIZER = 'skep.dev/cluster'
 

@@ -123,6 +123,26 @@ test('a list is disabled only if a policy has written it and no longer names it'
   assert.deepEqual(requests, ['demo-0 off'])
 })
 
+test('a restored cluster keeps its list until its policy is restored too', async () => {
+  const [w, restored] = [createTestContext(), createTestContext()]
+  const { lists, requests } = fakeReplicatedAccessLists(() => [])
+  createTorrentPolicy(w, 'p', { infoHashes: [INFO_HASH_A] })
+  for (const context of [w, restored]) {
+    createDemoCluster(context, {}, { leader: 'demo-0' })
+    createRunningDemoPods(context, 1)
+  }
+  await reconcilePolicy(w, lists, 'ns', 'p')
+  const [saved, created] = [w, restored].map(
+    ({ apiServer }) => apiServer.get('TrackerCluster', 'ns', 'demo')!,
+  )
+  assert.notEqual(saved!.metadata.uid, created!.metadata.uid)
+  restored.apiServer.patchMetadata('TrackerCluster', 'ns', 'demo', {
+    annotations: saved!.metadata.annotations!,
+  })
+  await disableOrphanedLists(restored, lists, 'ns', 'demo')
+  assert.deepEqual(requests, ['demo-0 replace 1'])
+})
+
 test('a deleted policy with the finalizer of release 0.5.0 goes, and its list is disabled', async () => {
   const w = createTestContext()
   const { lists, requests } = fakeReplicatedAccessLists(() => [])

@@ -179,10 +179,10 @@ async function recordPolicyOfList(
   list: string,
   policyName: string | null,
 ): Promise<void> {
-  const { namespace, name, annotations } = metadata
-  const key = policyAnnotationOf(list)
-  if (annotations?.[key] !== policyName)
-    await api.patchMetadata('TrackerCluster', namespace, name, { annotations: { [key]: policyName } })
+  const { namespace, name, uid, annotations } = metadata
+  const [key, value] = [policyAnnotationOf(list), policyName && `${uid}/${policyName}`]
+  if (annotations?.[key] !== value)
+    await api.patchMetadata('TrackerCluster', namespace, name, { annotations: { [key]: value } })
 }
 
 /** Disables each list of a cluster whose policy was deleted, or now names another list or cluster. */
@@ -196,7 +196,9 @@ export async function disableOrphanedLists(
   const cluster = api.getCached('TrackerCluster', namespace, name) as unknown as TrackerCluster | null
   if (cluster === null || cluster.metadata.deletionTimestamp !== undefined || cluster.spec.paused) return
   for (const list of ['Allow', 'Deny'] as const) {
-    const policyName = cluster.metadata.annotations?.[policyAnnotationOf(list)]
+    const [uid, policyName] = cluster.metadata.annotations?.[policyAnnotationOf(list)]?.split('/') ?? []
+    // A cluster that is restored from a backup has a new UID, and its policy may be restored after it.
+    if (uid !== cluster.metadata.uid) continue
     const managesList = (found: KubeObject | null): boolean => {
       const { spec, metadata } = (found ?? {}) as Partial<TorrentPolicy>
       return spec?.clusterName === name && spec.list === list && metadata!.deletionTimestamp === undefined
