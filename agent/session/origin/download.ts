@@ -175,8 +175,8 @@ export class Download {
    */
   private withAnnouncedSize(range: ByteRange, headers: IncomingHttpHeaders): ByteRange {
     const { etag, sizeBytes: size, gitSha1 } = this.announced
-    const isSameFile = gitSha1 !== undefined || (etag !== undefined && (headers.etag ?? etag) === etag)
-    if (!isSameFile || size === undefined || size === range.size) return range
+    const mayBeSameFile = gitSha1 !== undefined || etag === undefined || (headers.etag ?? etag) === etag
+    if (!mayBeSameFile || size === undefined || size === range.size) return range
     if (Number.isNaN(range.size)) return { start: 0, end: size, size }
     throw new Error(`the response is for ${range.size} bytes, but the file has ${size}`)
   }

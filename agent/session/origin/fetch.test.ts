@@ -160,6 +160,20 @@ for (const [behavior, headers, body] of [
     assert.ok(BYTES.equals((await fetch.files()).file!))
   })
 
+test('a body that ends early is not taken for the file, also from an origin without entity tags', async (t) => {
+  const origin = await startOrigin(t)
+  const url = origin.serve('/file', BYTES)
+  const bodies = [PART, BYTES]
+  origin.intercept = (request, response) => {
+    if (isProbe(request)) response.writeHead(206, { 'content-range': `bytes 0-0/${BYTES.length}` }).end('x')
+    else response.writeHead(200).end(bodies.shift())
+    return true
+  }
+  const fetch = await newFetch(t, url)
+  await fetch.run(sourceOf([url]))
+  assert.ok(BYTES.equals((await fetch.files()).file!))
+})
+
 test('progress stays 0 if a size is unknown', async (t) => {
   const origin = await startOrigin(t)
   const urls = [origin.serve('/a', PART), origin.serve('/chunked', BYTES)]
