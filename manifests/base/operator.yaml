@@ -6,7 +6,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
 spec:
   podSelector:
@@ -26,7 +26,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
 spec:
   maxUnavailable: 1
@@ -42,7 +42,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -50,7 +50,7 @@ metadata:
   name: skep-system-skep-operator
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
 rules:
   - apiGroups:
@@ -215,7 +215,7 @@ metadata:
   name: skep-system-skep-edit
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
@@ -242,7 +242,7 @@ metadata:
   name: skep-system-skep-view
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -264,7 +264,7 @@ metadata:
   name: skep-system-skep-operator
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -282,7 +282,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
 rules:
   - apiGroups:
@@ -308,7 +308,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -326,7 +326,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
 spec:
   type: ClusterIP
@@ -345,7 +345,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0-dev
+    app.kubernetes.io/version: 0.6.0
     app.kubernetes.io/part-of: skep
 spec:
   replicas: 2
@@ -370,7 +370,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: registry.example/skep:0.6.0-dev
+          image: registry.example/skep:0.6.0
           imagePullPolicy: IfNotPresent
           args:
             - operator
