@@ -80,6 +80,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   private readonly store: TorrentStore
   /** True if another program has changed or removed a file. The torrent must be closed and opened again. */
   hasChangedFiles = false
+  private completionSaveCount = 0
   /**
    * Callbacks of media streams. They run when a piece is verified, loaded or lost, and when the run stops.
    */
@@ -184,7 +185,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
 
   /** True if all wanted pieces are downloaded and their files have been verified on disk. */
   get isComplete(): boolean {
-    return this.torrent.hasAllWantedPieces && this.store.checkProgress === null
+    return this.torrent.hasAllWantedPieces && this.finalCheckProgress === null
   }
 
   /** True if the torrent has all pieces, and no connection, dial, stream or problem. */
@@ -196,7 +197,21 @@ export class TorrentRun extends Swarm implements PeerOwner {
 
   /** Progress of verifying the files on disk after a download, from 0 to 1. Null at any other time. */
   get finalCheckProgress(): number | null {
-    return this.torrent.hasAllWantedPieces ? this.store.checkProgress : null
+    if (!this.torrent.hasAllWantedPieces) return null
+    return this.store.checkProgress ?? (this.completionSaveCount > 0 ? 1 : null)
+  }
+
+  /**
+   * Saves the resume data before a download counts as complete. Without it, the check after a crash could
+   * take a user's edit of a finished file for an interrupted write.
+   */
+  async saveAndReportIfComplete(): Promise<void> {
+    if (!this.torrent.hasAllWantedPieces) return
+    this.completionSaveCount++
+    // The store retries a failed save, and a full data directory must not hold back the download.
+    await this.store.saveResumeData().catch(() => {})
+    this.completionSaveCount--
+    this.reportIfComplete()
   }
 
   /** Reports completion if all wanted pieces are downloaded and their files have been verified on disk. */
@@ -461,7 +476,7 @@ export async function openTorrentRun(
     onFileChanged() {
       if (run !== null) run.hasChangedFiles = true
     },
-    onCompleteFilesChecked: () => run?.reportIfComplete(),
+    onCompleteFilesChecked: () => void run?.saveAndReportIfComplete(),
     setMaxPartialPieces: (pieces) => handleEvent({ kind: 'buffers', pieces }),
   }
   const { contents, pieceLayers = new Map(), folder } = options

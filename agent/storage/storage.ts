@@ -22,7 +22,7 @@ import type { ResumeData } from './io/resume.ts'
 const DISK_RETRY_INTERVAL_MS = 1000
 /** Maximum delay between a change and saving the resume data. */
 const MAX_RESUME_SAVE_DELAY_MS = 30_000
-/** Delay before the resume data is saved once the download, or the final check of a file, completes. */
+/** Delay before the resume data is saved once the final check of a file completes. */
 const SAVE_DELAY_AFTER_COMPLETION_MS = 500
 /** The cost of a save grows with the number of files, so a torrent with very many is saved less often. */
 const MIN_SAVE_DELAY_MS_PER_FILE = 0.1
@@ -267,9 +267,14 @@ export class TorrentStore implements MemoryConsumer {
     return checkedFileCount
   }
 
-  /** Saves the current resume data. The store also saves automatically some time after each change. */
+  /** Saves the current resume data. The store also saves some time after each change or failed save. */
   saveResumeData(): Promise<void> {
-    return this.enqueueSave(() => this.syncAndWriteResumeData())
+    clearTimeout(this.scheduledSave?.timer)
+    this.scheduledSave = null
+    return this.enqueueSave(() => this.syncAndWriteResumeData()).catch((error) => {
+      this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
+      throw error
+    })
   }
 
   /**
@@ -311,9 +316,7 @@ export class TorrentStore implements MemoryConsumer {
     this.have[piece >> 3]! ^= 0x80 >> (piece & 7)
     this.missingPieceCount += present ? -1 : 1
     if (!this.closeController.signal.aborted) this.disk.register(this, this.missingPieceCount > 0)
-    this.scheduleResumeDataSave(
-      this.missingPieceCount === 0 ? SAVE_DELAY_AFTER_COMPLETION_MS : MAX_RESUME_SAVE_DELAY_MS,
-    )
+    this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
   }
 
   private markPieceLost(piece: number, reason: string): void {
@@ -389,12 +392,8 @@ export class TorrentStore implements MemoryConsumer {
     const atMs = performance.now() + delayMs
     if (this.scheduledSave !== null && this.scheduledSave.atMs <= atMs) return
     if (this.scheduledSave !== null) clearTimeout(this.scheduledSave.timer)
-    const timer = setTimeout(() => {
-      this.scheduledSave = null
-      // If saving the resume data fails, retry later without reporting it. Data writes already report disk
-      // errors, and the previous resume data is still valid.
-      this.saveResumeData().catch(() => this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS))
-    }, delayMs)
+    // A failure is not reported. Data writes already report disk errors, and the old resume data is valid.
+    const timer = setTimeout(() => this.saveResumeData().catch(() => {}), delayMs)
     this.scheduledSave = { atMs, timer: timer.unref() }
   }
 

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { TorrentRun } from '../engine/torrent-loop.ts'
+import { LedgerRegistry } from '../storage/guard/registry.ts'
 import {
   CONCURRENT_TEST_OPTIONS,
   copyWithUserEdit,
@@ -430,3 +431,56 @@ test('a torrent is not seeding before it applies a selection that arrived during
   await f.waitForState(torrent, 'downloading')
   assert.deepEqual(states, ['checking', 'checking'])
 })
+
+test('an edit after a crash is kept if the torrent was reported as seeding', async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  const torrent = testTorrent('album', {
+    song: randomBytes(PIECE_BYTES + 1000),
+    'info.nfo': randomBytes(1000),
+  })
+  // A piece that the agent shares with a file of the user's cannot show by itself which file was edited.
+  fs.mkdirSync(f.downloadPath('album'))
+  fs.writeFileSync(f.downloadPath('album/song'), torrent.files[0]!.data)
+  await f.addAndCheck(torrent)
+  // Restoring the state from the first moment of seeding makes the stop look like a crash.
+  const [state, crashed] = [join(f.baseDir, 'data/torrents'), join(f.baseDir, 'crashed')]
+  const { reportIfComplete } = TorrentRun.prototype
+  t.mock.method(TorrentRun.prototype, 'reportIfComplete', function (this: TorrentRun) {
+    if (this.isComplete && !fs.existsSync(crashed)) fs.cpSync(state, crashed, { recursive: true })
+    reportIfComplete.call(this)
+  })
+  await f.fetchFromSeeder(torrent)
+  await f.stopAgent()
+  fs.cpSync(crashed, state, { recursive: true })
+  fs.writeFileSync(f.downloadPath('album/info.nfo'), 'my edit', { flag: 'r+' })
+  await f.restartAgent()
+  await f.waitUntilChecked(torrent)
+  await f.connectSeeder(torrent).catch(() => {})
+  await f.waitForState(torrent, ({ state }) => state === 'seeding' || state === 'failed')
+  assert.match(fs.readFileSync(f.downloadPath('album/info.nfo'), 'latin1'), /^my edit/)
+})
+
+for (const isCrossSeed of [false, true])
+  for (const command of ['rename', 'remove'] as const)
+    test(`${command} waits for the first check of a torrent that may use the file (it does: ${isCrossSeed})`, async (t) => {
+      const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+      const second = isCrossSeed ? makeCrossSeedTorrent(torrent) : singleFileTorrent()
+      await f.addAndDownload(torrent)
+      // The check of the second torrent pauses until the command has looked for the file's users.
+      const [checking, searched] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+      const { otherTorrentsUsingFiles: search } = LedgerRegistry.prototype
+      t.mock.method(
+        LedgerRegistry.prototype,
+        'otherTorrentsUsingFiles',
+        async function (this: LedgerRegistry, ...parameters: Parameters<typeof search>) {
+          const [{ hasFinalPaths }, , isForWriting] = parameters
+          if (!hasFinalPaths) await (checking.resolve(), searched.promise)
+          return await search.apply(this, parameters).finally(() => isForWriting || searched.resolve())
+        },
+      )
+      const added = f.addAndCheck(second)
+      await checking.promise
+      await (command === 'rename' ? f.rename(torrent, 0, 'new.mkv') : f.removeWithData(torrent))
+      await added
+      assert.equal(fs.existsSync(f.downloadPath('film.mkv')), isCrossSeed)
+    })

@@ -31,6 +31,8 @@ export class LedgerRegistry {
   readonly locks = new TaskQueues<string>()
   /** The inodes that each running move or deletion may take away. No torrent may start to use them. */
   readonly releases = new Set<ReadonlySet<bigint | undefined>>()
+  /** The running checks of torrents that are being opened. */
+  readonly checks = new TaskQueues<OwnershipLedger>()
   /** The absolute paths to which unfinished moves will take files. */
   private readonly moveTargetPathsByLedger = new Map<OwnershipLedger, ReservedPaths>()
 

@@ -22,19 +22,32 @@ export function isConfirmedTorrentData(
   return verdict === 'published' || isWritableRole(verdict)
 }
 
-/** Returns the other torrents that use each existing file. No further one joins until it is disposed. */
+/**
+ * Returns the other torrents that use each existing file. No further one joins until it is disposed. It waits
+ * for a new torrent that is still checking whether one of the files has its data.
+ */
 export async function otherTorrentsByFile(
-  { ledger, disk }: TorrentFilesContext,
+  { ledger, disk: { registry } }: TorrentFilesContext,
   { fileStats }: FileInspectionResult,
 ): Promise<Map<number, TorrentUsingFile[]> & Disposable> {
   const existing = new Map<number, FileState>()
   for (const [file, state] of fileStats.entries())
     if (state !== null && file !== ledger.partsFileIndex) existing.set(file, state)
   const inodes = new Set(fileStats.map((state) => state?.inode))
-  disk.registry.releases.add(inodes)
-  return Object.assign(await disk.registry.otherTorrentsUsingFiles(ledger, existing), {
-    [Symbol.dispose]: () => disk.registry.releases.delete(inodes),
-  })
+  for (;;) {
+    registry.releases.add(inodes)
+    const users = await registry.otherTorrentsUsingFiles(ledger, existing)
+    const undecided = [...users.values()].flat().find((user) => !user.ledger.hasFinalPaths)?.ledger
+    if (undecided !== undefined) {
+      // The check in turn waits while the files are being released.
+      registry.releases.delete(inodes)
+      await registry.checks.pending.get(undecided)
+      if (undecided.hasFinalPaths) continue
+      // A torrent whose check was interrupted may still need the files.
+      registry.releases.add(inodes)
+    }
+    return Object.assign(users, { [Symbol.dispose]: () => registry.releases.delete(inodes) })
+  }
 }
 
 /**

@@ -524,13 +524,7 @@ export class Sequence {
     // Like an edit, a new mtime hides whether the agent or the user wrote last.
     if (kind === 'touch')
       return this.isStable(file) ? fs.utimesSync(file, 1, random.between(2, 1e9)) : undefined
-    if (kind === 'rsync -a') {
-      if (!this.isStable(file)) return
-      // A crash can lose that a download was complete. Its copy then looks like the user's own.
-      if (this.context.host.down && this.trace.includes('(SIGKILL)'))
-        this.suspects.push(fs.readFileSync(file))
-      return user.copyInPlace(file)
-    }
+    if (kind === 'rsync -a') return this.isStable(file) ? user.copyInPlace(file) : undefined
     if (user.at(file) === undefined) this.lostDownloads.push(fs.readFileSync(file))
     const data =
       random.chance(0.5) && this.isStable(file) ? fs.readFileSync(file) : Buffer.from(random.bytes(1000))
