@@ -211,7 +211,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     // The store retries a failed save, and a full data directory must not hold back the download.
     await this.store.saveResumeData().catch(() => {})
     this.completionSaveCount--
-    this.reportIfComplete()
+    if (!this.isStopped) this.reportIfComplete()
   }
 
   /** Reports completion if all wanted pieces are downloaded and their files have been verified on disk. */

@@ -193,8 +193,11 @@ export class CommandHandler implements ControlledAgent {
         return null
       case 'move':
         return await this.moveTorrent(command)
-      case 'rename':
-        return summarizeKeptFiles(await session.requireTorrent(command.torrent).rename(command))
+      case 'rename': {
+        const entry = session.requireTorrent(command.torrent)
+        await session.checkCrossSeeds([entry])
+        return summarizeKeptFiles(await entry.rename(command))
+      }
       default:
         return await this.dispatchOrganizingCommand(command)
     }
@@ -203,7 +206,9 @@ export class CommandHandler implements ControlledAgent {
   private async moveTorrent({ torrent, folder }: CommandOf<'move'>): Promise<CommandResult> {
     const { allowedPaths } = this.session
     const entry = this.session.requireTorrent(torrent)
-    const kept = await entry.move(await allowedPaths.resolveDestination(folder))
+    const destination = await allowedPaths.resolveDestination(folder)
+    await this.session.checkCrossSeeds([entry])
+    const kept = await entry.move(destination)
     await entry.updateRecord({ givenFolders: [allowedPaths.toAbsolute(folder)], autoManaged: false })
     return summarizeKeptFiles(kept)
   }

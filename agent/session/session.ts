@@ -331,7 +331,7 @@ export class Session {
       entry.throwIfInDataset('delete the data of')
     }
     for (const { record } of entries) this.torrents.delete(record.infoHash)
-    if (data) this.lastQueuedRemoval = this.lastQueuedRemoval.then(() => this.checkPausedCrossSeeds(entries))
+    if (data) this.lastQueuedRemoval = this.lastQueuedRemoval.then(() => this.checkCrossSeeds(entries))
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record
       this.scheduler.seedsNeedingSlots.delete(entry)
@@ -374,21 +374,22 @@ export class Session {
   }
 
   /**
-   * A torrent that was added paused claims no file until its first check. Runs that check if the torrent may
-   * use files of `entries`, so that they are not deleted.
+   * Only its first check shows which files a torrent uses. Waits for that check, or runs it for a paused
+   * torrent, if the torrent may use files of `entries`. Call it before deleting or moving those files.
    */
-  private async checkPausedCrossSeeds(entries: readonly TorrentHandle[]): Promise<void> {
+  async checkCrossSeeds(entries: readonly TorrentHandle[]): Promise<void> {
     const lengthsOf = ({ fileManager }: TorrentHandle) =>
       fileManager?.outline.files.map((file) => file.lengthBytes) ?? []
     const lengths = new Set(entries.flatMap(lengthsOf))
     for (const other of this.torrents.values()) {
       const files = other.fileManager
-      if (files?.ledger.files.length !== 0) continue
-      if (
-        lengthsOf(other).some((length) => lengths.has(length)) &&
-        (await files.isNameTakenIn(await files.folderToCheck()))
-      )
+      if (files?.ledger.hasFinalPaths !== false || entries.includes(other)) continue
+      if (!lengthsOf(other).some((length) => lengths.has(length))) continue
+      if (!(await files.isNameTakenIn(await files.folderToCheck()))) continue
+      await other.whenIdle()
+      if (files.ledger.files.length === 0)
         await Promise.allSettled([other.requestRecheck(), other.startOrStopAsConfigured()])
+      if (this.isStopped) throw agentStoppingError()
     }
   }
 

@@ -230,6 +230,11 @@ export class TorrentHandle {
     return lifecycleQueues.run(this, task)
   }
 
+  /** Resolves when the lifecycle operations that have been requested so far have ended. */
+  whenIdle(): Promise<void> {
+    return this.enqueue(async () => {})
+  }
+
   private abortCheck(): void {
     if (this.phase.kind === 'checking') this.phase.aborter.abort()
   }

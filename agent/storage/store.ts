@@ -149,9 +149,7 @@ export async function openStore(
     files.fileGuard.isReadable = isFileStatUnchanged
     return new TorrentStore(files, { ...resumeData!, ...unhashed }, disk, events, resumeWriter)
   }
-  const inspection = await disk.registry.checks.run(ledger, () =>
-    checkFilesAndResolvePaths(data, root, options),
-  )
+  const inspection = await checkFilesAndResolvePaths(data, root, options)
   const { fileStats, have, doubtedFiles } = inspection
   // An unchanged file keeps its saved metadata. Otherwise a new hard link would alter the ctime and link
   // count that later checks compare with.

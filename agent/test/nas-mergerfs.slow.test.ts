@@ -3,14 +3,20 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
-import { mkdirSync, readFileSync, renameSync } from 'node:fs'
+import { linkSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { crossSeed } from './nas/deleting.case.ts'
 import { CONFIG, deleteWithFiles } from './nas/helpers.case.ts'
 import { testNasCases } from './nas.case.ts'
-import { Fixture, fileContentsByPath, twoFileTorrent } from './ownership.case.ts'
+import {
+  copyWithUserEdit,
+  Fixture,
+  fileContentsByPath,
+  singleFileTorrent,
+  twoFileTorrent,
+} from './ownership.case.ts'
 
 const skip =
   process.getuid?.() !== 0
@@ -18,10 +24,10 @@ const skip =
     : !hasProgram('mergerfs') && 'mergerfs: not installed'
 
 /** Mounts a pool of two directories on the download directory, and returns them. */
-function mountPool(f: Fixture, options = 'category.create=rand'): string[] {
+function mountPool(f: Fixture, options = 'use_ino,category.create=rand'): string[] {
   const disks = ['disk1', 'disk2'].map((name) => join(f.baseDir, name))
   for (const disk of disks) mkdirSync(disk, { recursive: true })
-  execFileSync('mergerfs', ['-o', `use_ino,minfreespace=1M,${options}`, disks.join(':'), f.downloadDir])
+  execFileSync('mergerfs', ['-o', `minfreespace=1M,${options}`, disks.join(':'), f.downloadDir])
   f.unmount = () => void spawnSync('umount', ['-l', f.downloadDir])
   return disks
 }
@@ -31,7 +37,7 @@ describe('on mergerfs', { skip }, () => {
 
   test("deleteFiles frees a download whose cached link count lacks a cross-seed's link", async (t) => {
     const [f, torrent] = [await Fixture.createWithoutAgent(t), twoFileTorrent()]
-    mountPool(f, 'cache.attr=600,cache.entry=600')
+    mountPool(f, 'use_ino,cache.attr=600,cache.entry=600')
     await f.restartAgent(CONFIG)
     await f.addAndDownload(torrent)
     const second = await crossSeed(f, torrent)
@@ -39,10 +45,24 @@ describe('on mergerfs', { skip }, () => {
     f.assertExactFiles(fileContentsByPath(second, 'links'))
   })
 
+  test('without use_ino, a repair never writes to a hard link of a published file', async (t) => {
+    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
+    mountPool(f, 'category.create=ff')
+    const mine = copyWithUserEdit(torrent.data)
+    writeFileSync(f.downloadPath('mine.mkv'), mine)
+    await f.restartAgent(CONFIG)
+    await f.publishAndSeed('mine.mkv')
+    linkSync(f.downloadPath('mine.mkv'), f.downloadPath('film.mkv'))
+    await f.addAndCheck(torrent)
+    await f.resolveConflict(torrent, 'overwrite')
+    await f.fetchFromSeeder(torrent)
+    f.assertFileContent('mine.mkv', mine)
+  })
+
   for (const isComplete of [true, false])
     test(`a missing branch stops a torrent until it is back (complete: ${isComplete})`, async (t) => {
       const [f, torrent] = [await Fixture.createWithoutAgent(t), twoFileTorrent()]
-      const [first, second] = mountPool(f, 'category.create=ff,cache.attr=0,cache.entry=0') as [
+      const [first, second] = mountPool(f, 'use_ino,category.create=ff,cache.attr=0,cache.entry=0') as [
         string,
         string,
       ]

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { TorrentRun } from '../engine/torrent-loop.ts'
+import { TorrentHandle } from '../session/torrent-handle.ts'
 import { LedgerRegistry } from '../storage/guard/registry.ts'
 import {
   CONCURRENT_TEST_OPTIONS,
@@ -461,26 +462,33 @@ test('an edit after a crash is kept if the torrent was reported as seeding', asy
 })
 
 for (const isCrossSeed of [false, true])
-  for (const command of ['rename', 'remove'] as const)
+  for (const command of ['move', 'rename', 'remove'] as const)
     test(`${command} waits for the first check of a torrent that may use the file (it does: ${isCrossSeed})`, async (t) => {
       const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
       const second = isCrossSeed ? makeCrossSeedTorrent(torrent) : singleFileTorrent()
       await f.addAndDownload(torrent)
-      // The check of the second torrent pauses until the command has looked for the file's users.
-      const [checking, searched] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+      // The check of the second torrent pauses until the command waits for it, or looks for the file's users.
+      const [checking, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
       const { otherTorrentsUsingFiles: search } = LedgerRegistry.prototype
+      const { whenIdle } = TorrentHandle.prototype
       t.mock.method(
         LedgerRegistry.prototype,
         'otherTorrentsUsingFiles',
         async function (this: LedgerRegistry, ...parameters: Parameters<typeof search>) {
           const [{ hasFinalPaths }, , isForWriting] = parameters
-          if (!hasFinalPaths) await (checking.resolve(), searched.promise)
-          return await search.apply(this, parameters).finally(() => isForWriting || searched.resolve())
+          if (!hasFinalPaths) checking.resolve()
+          if (!hasFinalPaths) await released.promise
+          return await search.apply(this, parameters).finally(() => isForWriting || released.resolve())
         },
       )
+      t.mock.method(TorrentHandle.prototype, 'whenIdle', function (this: TorrentHandle) {
+        released.resolve()
+        return whenIdle.call(this)
+      })
       const added = f.addAndCheck(second)
       await checking.promise
-      await (command === 'rename' ? f.rename(torrent, 0, 'new.mkv') : f.removeWithData(torrent))
+      if (command === 'move') await f.move(torrent, 'done')
+      else await (command === 'rename' ? f.rename(torrent, 0, 'new.mkv') : f.removeWithData(torrent))
       await added
       assert.equal(fs.existsSync(f.downloadPath('film.mkv')), isCrossSeed)
     })

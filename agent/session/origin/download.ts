@@ -171,12 +171,14 @@ export class Download {
 
   /**
    * A proxy can end a chunked body early, or send a page of its own. So the announced size applies, unless
-   * another entity tag shows that the file was replaced.
+   * another entity tag shows that the file was replaced. Without any, a response's own length counts.
    */
   private withAnnouncedSize(range: ByteRange, headers: IncomingHttpHeaders): ByteRange {
     const { etag, sizeBytes: size, gitSha1 } = this.announced
-    const mayBeSameFile = gitSha1 !== undefined || etag === undefined || (headers.etag ?? etag) === etag
-    if (!mayBeSameFile || size === undefined || size === range.size) return range
+    const isSizeBinding =
+      gitSha1 !== undefined ||
+      (etag === undefined ? size !== 0 && Number.isNaN(range.size) : (headers.etag ?? etag) === etag)
+    if (!isSizeBinding || size === undefined || size === range.size) return range
     if (Number.isNaN(range.size)) return { start: 0, end: size, size }
     throw new Error(`the response is for ${range.size} bytes, but the file has ${size}`)
   }

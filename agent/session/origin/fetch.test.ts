@@ -174,6 +174,18 @@ test('a body that ends early is not taken for the file, also from an origin with
   assert.ok(BYTES.equals((await fetch.files()).file!))
 })
 
+test('a generated file without an entity tag may have another length than at the probe', async (t) => {
+  const origin = await startOrigin(t)
+  const url = origin.serve('/file', BYTES)
+  origin.intercept = (request, response) => {
+    const body = isProbe(request) ? BYTES : PART
+    return Boolean(response.writeHead(200, { 'content-length': body.length }).end(body))
+  }
+  const fetch = await newFetch(t, url)
+  await fetch.run(sourceOf([url]))
+  assert.deepEqual(await fetch.files(), { file: PART })
+})
+
 test('progress stays 0 if a size is unknown', async (t) => {
   const origin = await startOrigin(t)
   const urls = [origin.serve('/a', PART), origin.serve('/chunked', BYTES)]

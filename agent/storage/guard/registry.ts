@@ -31,8 +31,6 @@ export class LedgerRegistry {
   readonly locks = new TaskQueues<string>()
   /** The inodes that each running move or deletion may take away. No torrent may start to use them. */
   readonly releases = new Set<ReadonlySet<bigint | undefined>>()
-  /** The running checks of torrents that are being opened. */
-  readonly checks = new TaskQueues<OwnershipLedger>()
   /** The absolute paths to which unfinished moves will take files. */
   private readonly moveTargetPathsByLedger = new Map<OwnershipLedger, ReservedPaths>()
 
@@ -70,16 +68,22 @@ export class LedgerRegistry {
     if (candidates.length === 0) return users
     const paths = candidates.map((candidate) => candidate.ledger.pathOf(candidate.file))
     const byInode = Map.groupBy(files, ([, { inode }]) => inode)
-    for (const [i, otherFile] of (await statRegularFiles(paths)).entries())
-      for (const [file, ownFile] of (otherFile && byInode.get(otherFile.inode)) ?? []) {
-        const user = { ...candidates[i]!, symlink: otherFile!.isSymlink }
-        const isProtected = isForWriting && user.ledger.files[user.file]?.role === 'published'
+    // Without the mount option `use_ino`, mergerfs gives each hard link an inode number of its own.
+    const linked = [...files].filter(([, { hardLinkCount }]) => hardLinkCount > 1n)
+    const linkedByMtime = Map.groupBy(linked, ([, { mtimeNs }]) => mtimeNs)
+    for (const [i, otherFile] of (await statRegularFiles(paths)).entries()) {
+      if (otherFile === null) continue
+      const user = { ...candidates[i]!, symlink: otherFile.isSymlink }
+      const isProtected = isForWriting && user.ledger.files[user.file]?.role === 'published'
+      for (const [file] of (isProtected && linkedByMtime.get(otherFile.mtimeNs)) || [])
+        users.getOrInsert(file, []).push(user)
+      for (const [file, ownFile] of byInode.get(otherFile.inode) ?? [])
         if (
-          sameInode(ownFile, otherFile!) &&
-          (isProtected || (await isSameDirectoryEntry(ledger.pathOf(file), paths[i]!, ownFile, otherFile!)))
+          sameInode(ownFile, otherFile) &&
+          (isProtected || (await isSameDirectoryEntry(ledger.pathOf(file), paths[i]!, ownFile, otherFile)))
         )
           users.getOrInsert(file, []).push(user)
-      }
+    }
     return users
   }
 

@@ -22,32 +22,19 @@ export function isConfirmedTorrentData(
   return verdict === 'published' || isWritableRole(verdict)
 }
 
-/**
- * Returns the other torrents that use each existing file. No further one joins until it is disposed. It waits
- * for a new torrent that is still checking whether one of the files has its data.
- */
+/** Returns the other torrents that use each existing file. No further one joins until it is disposed. */
 export async function otherTorrentsByFile(
-  { ledger, disk: { registry } }: TorrentFilesContext,
+  { ledger, disk }: TorrentFilesContext,
   { fileStats }: FileInspectionResult,
 ): Promise<Map<number, TorrentUsingFile[]> & Disposable> {
   const existing = new Map<number, FileState>()
   for (const [file, state] of fileStats.entries())
     if (state !== null && file !== ledger.partsFileIndex) existing.set(file, state)
   const inodes = new Set(fileStats.map((state) => state?.inode))
-  for (;;) {
-    registry.releases.add(inodes)
-    const users = await registry.otherTorrentsUsingFiles(ledger, existing)
-    const undecided = [...users.values()].flat().find((user) => !user.ledger.hasFinalPaths)?.ledger
-    if (undecided !== undefined) {
-      // The check in turn waits while the files are being released.
-      registry.releases.delete(inodes)
-      await registry.checks.pending.get(undecided)
-      if (undecided.hasFinalPaths) continue
-      // A torrent whose check was interrupted may still need the files.
-      registry.releases.add(inodes)
-    }
-    return Object.assign(users, { [Symbol.dispose]: () => registry.releases.delete(inodes) })
-  }
+  disk.registry.releases.add(inodes)
+  return Object.assign(await disk.registry.otherTorrentsUsingFiles(ledger, existing), {
+    [Symbol.dispose]: () => disk.registry.releases.delete(inodes),
+  })
 }
 
 /**

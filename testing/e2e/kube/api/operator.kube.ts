@@ -292,7 +292,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     })
     await kubectl('delete', 'torrentpolicy/p', '--wait=false')
     assert.equal(await kubectl('get', 'torrentpolicies', '-o', 'name'), '')
-    assert.match(await kubectl('get', 'tc/listed', '-o', 'yaml'), /skep.dev\/deny-policy: p/)
+    assert.match(await kubectl('get', 'tc/listed', '-o', 'yaml'), /skep.dev\/deny-policy: [\w-]+\/p/)
   })
 
   const guardOf = (identity: string): ReconcileGuard =>
