@@ -53,7 +53,7 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly AgentSubcommand[] = [
       ['--paused', 'Add the torrent without starting it.'],
       ['--choose', 'Download only the file list; continue with prioritize and resume.'],
       ['--sequential', 'Download pieces in order, for streaming.'],
-      ['--overwrite', 'Overwrite existing files that differ. Default: keep them and use a numbered name.'],
+      ['--overwrite', 'Overwrite existing files that differ. By default, they are kept.'],
       ['--wait', 'Show progress and exit when the download is complete.'],
     ],
     extraHelpText:
