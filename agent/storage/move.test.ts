@@ -218,6 +218,27 @@ test('deleting the data keeps unrelated files, and files behind a symlink that l
   assert.deepEqual(readdirSync(join(paths.downloadDir, 'torrent')), ['mine'])
 })
 
+test('an empty file that was skipped after a crash moves with its torrent, and is deleted with it', async () => {
+  const paths = newStoragePaths()
+  await closeTestStore(await openTestStore(paths))
+  mkdirSync(join(paths.downloadDir, 'torrent/in'), { recursive: true })
+  writeFileSync(join(paths.downloadDir, 'torrent/in/2'), '')
+  const first = await openTestStore(paths)
+  await first.store.setSkippedFiles(new Set([2]))
+  await downloadPieces(first, integerRange(0, 15))
+  await closeTestStore(first)
+  const folder = `${paths.downloadDir}-new`
+  const moved = await moveAndReopen(paths, folder)
+  assert.deepEqual(verifiedPieces(moved), integerRange(0, 15))
+  await closeTestStore(moved)
+  await withClosedTorrentFiles(paths, (data) => deleteFiles(data, folder, { includePreexistingFiles: false }))
+  const left = [paths.downloadDir, folder].flatMap((root) => readdirSync(root, { recursive: true }))
+  assert.deepEqual(
+    left.filter((path) => /\d$/.test(String(path))),
+    [],
+  )
+})
+
 test('does not create a skipped file, and restores its downloaded bytes once it is selected again', async () => {
   const paths = newStoragePaths()
   const file = join(paths.downloadDir, 'torrent/in/2')

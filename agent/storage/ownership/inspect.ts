@@ -105,8 +105,12 @@ export async function inspectTorrentFiles(
   const fileStats = options.hasNoFiles
     ? ledger.files.map(() => null)
     : await data.disk.hashPool.statFiles(
-        ledger.files.map((_, file) => (isNotStored(data, file) ? null : ledger.pathOf(file))),
+        ledger.files.map(({ role }, file) =>
+          isNotStored(data, file) && role !== 'created' ? null : ledger.pathOf(file),
+        ),
       )
+  // A crash or a failed allocation can leave an empty download, which is then skipped like a missing one.
+  for (const file of resumeData?.skippedFiles ?? []) if (fileStats[file]?.sizeBytes) fileStats[file] = null
   const parts = fileStats.at(-1)
   if (parts && !ownsPartsFile(data, parts)) fileStats[ledger.partsFileIndex] = null
   const fileSet = await openFileSet(data, fileStats)
@@ -224,7 +228,7 @@ export async function recordOwnershipInLedger(
   await ledger.writeSnapshotIfChanged()
 }
 
-/** True for a pad file, and for a skipped file that the agent has not created. */
+/** True for a pad file, and for a skipped file that the agent has not written to. */
 const isNotStored = ({ layout, resumeData }: TorrentFilesContext, file: number) =>
   layout.contents.files[file]?.padding || resumeData?.skippedFiles.has(file)
 
