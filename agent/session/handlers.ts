@@ -195,7 +195,7 @@ export class CommandHandler implements ControlledAgent {
         return await this.moveTorrent(command)
       case 'rename': {
         const entry = session.requireTorrent(command.torrent)
-        await session.checkCrossSeeds([entry])
+        await session.waitForCrossSeeds([entry])
         return summarizeKeptFiles(await entry.rename(command))
       }
       default:
@@ -207,7 +207,7 @@ export class CommandHandler implements ControlledAgent {
     const { allowedPaths } = this.session
     const entry = this.session.requireTorrent(torrent)
     const destination = await allowedPaths.resolveDestination(folder)
-    await this.session.checkCrossSeeds([entry])
+    await this.session.waitForCrossSeeds([entry])
     const kept = await entry.move(destination)
     await entry.updateRecord({ givenFolders: [allowedPaths.toAbsolute(folder)], autoManaged: false })
     return summarizeKeptFiles(kept)

@@ -38,7 +38,7 @@ export async function assignCategory(
   const given = defaultFolderOf(session, category, autoManaged)
   const folder = move ? await session.allowedPaths.resolveDestination(given) : null
   if (category !== null) await session.settingsStore.ensureCategory(category)
-  if (move) await session.checkCrossSeeds(entries)
+  if (move) await session.waitForCrossSeeds(entries)
   const kept: KeptFile[][] = []
   for (const entry of entries) {
     if (folder !== null) {

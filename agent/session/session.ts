@@ -331,7 +331,8 @@ export class Session {
       entry.throwIfInDataset('delete the data of')
     }
     for (const { record } of entries) this.torrents.delete(record.infoHash)
-    if (data) this.lastQueuedRemoval = this.lastQueuedRemoval.then(() => this.checkCrossSeeds(entries))
+    if (data)
+      this.lastQueuedRemoval = this.lastQueuedRemoval.then(() => this.waitForCrossSeeds(entries, true))
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record
       this.scheduler.seedsNeedingSlots.delete(entry)
@@ -374,10 +375,10 @@ export class Session {
   }
 
   /**
-   * Only its first check shows which files a torrent uses. Waits for that check, or runs it for a paused
-   * torrent, if the torrent may use files of `entries`. Call it before deleting or moving those files.
+   * Only its first check shows which files a torrent uses. Waits for that check of each torrent that may
+   * use files of `entries`. Call it before deleting or moving those files.
    */
-  async checkCrossSeeds(entries: readonly TorrentHandle[]): Promise<void> {
+  async waitForCrossSeeds(entries: readonly TorrentHandle[], checksPaused = false): Promise<void> {
     const lengthsOf = ({ fileManager }: TorrentHandle) =>
       fileManager?.outline.files.map((file) => file.lengthBytes) ?? []
     const lengths = new Set(entries.flatMap(lengthsOf))
@@ -387,7 +388,7 @@ export class Session {
       if (!lengthsOf(other).some((length) => lengths.has(length))) continue
       if (!(await files.isNameTakenIn(await files.folderToCheck()))) continue
       await other.whenIdle()
-      if (files.ledger.files.length === 0)
+      if (checksPaused && files.ledger.files.length === 0)
         await Promise.allSettled([other.requestRecheck(), other.startOrStopAsConfigured()])
       if (this.isStopped) throw agentStoppingError()
     }
