@@ -232,9 +232,11 @@ test('an empty file that was skipped after a crash moves with its torrent, and i
   assert.deepEqual(verifiedPieces(moved), integerRange(0, 15))
   await closeTestStore(moved)
   await withClosedTorrentFiles(paths, (data) => deleteFiles(data, folder, { includePreexistingFiles: false }))
-  const left = [paths.downloadDir, folder].flatMap((root) => readdirSync(root, { recursive: true }))
+  const left = [paths.downloadDir, folder].flatMap((root) =>
+    readdirSync(root, { recursive: true, encoding: 'utf8' }),
+  )
   assert.deepEqual(
-    left.filter((path) => /\d$/.test(String(path))),
+    left.filter((path) => /\d$/.test(path)),
     [],
   )
 })
