@@ -177,6 +177,7 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
     return ledger.writeSnapshotIfChanged()
   })
   renameSync(join(paths.downloadDir, 'torrent/in/new'), join(paths.downloadDir, 'torrent/in/last'))
+  writeFileSync(join(paths.downloadDir, 'torrent/in/new'), 'the user has reused the name')
   const reopened = await openTestStore(paths)
   assert.deepEqual(verifiedPieces(reopened), integerRange(0, PIECE_COUNT))
   await closeTestStore(reopened)

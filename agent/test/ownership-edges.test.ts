@@ -122,11 +122,12 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
     await f.addAndCheck(torrent)
     const base = join(f.baseDir, 'data/torrents', torrent.infoHash)
     const resume = fs.readFileSync(`${base}.resume`)
+    // The link gets the appended changes, but not the snapshot that a clean stop writes.
+    fs.linkSync(`${base}.files`, join(f.baseDir, 'ledger'))
     await f.fetchFromSeeder(torrent)
-    const ledger = fs.readFileSync(`${base}.files`)
     await f.stopAgent()
     fs.writeFileSync(`${base}.resume`, resume)
-    fs.writeFileSync(`${base}.files`, ledger)
+    fs.renameSync(join(f.baseDir, 'ledger'), `${base}.files`)
     const userData = { 'Film/z.nfo': randomBytes(700) }
     fs.rmSync(f.downloadPath('Film/z.nfo'))
     f.writeFiles(userData)

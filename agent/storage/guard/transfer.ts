@@ -95,7 +95,7 @@ export async function copyFile(
 /** After a crash, finishes each file move or copy that had reached its target, and undoes the others. */
 export async function recoverInterruptedTransfers(ledger: OwnershipLedger): Promise<void> {
   if (ledger.files.every(({ transfer }) => transfer === undefined)) return
-  for (const [file, { transfer }] of ledger.files.entries()) {
+  for (const [file, { transfer, id }] of ledger.files.entries()) {
     if (transfer === undefined) continue
     await rm(temporaryCopyPath(ledger, file, transfer), { force: true }).catch(() => {})
     const [source, target] = await Promise.all([
@@ -110,7 +110,10 @@ export async function recoverInterruptedTransfers(ledger: OwnershipLedger): Prom
       await finishCopy(ledger, file)
     else if (
       target !== null &&
-      (source === null ? !isEmptyNamePlaceholder(ledger.files[file]!, target) : sameInode(source, target))
+      (source === null
+        ? !isEmptyNamePlaceholder(ledger.files[file]!, target)
+        : // After a rename, the user may have put another file at the old path.
+          sameInode(source, target) || target.fileId === id)
     )
       recordNewLocation(ledger, file, transfer)
     else {
