@@ -202,7 +202,8 @@ const MEMBERSHIP_CASES = {
     await eventually(d, 'members', /learner.*learner/s)
     await eventually(d, `promote ${first} ${second}`, /./)
     await eventually(d, `transfer ${first}`, /./)
-    await eventually(d, 'events', new RegExp(`leader: ${first}`))
+    // The replica that responds logs its own election as `elected`.
+    await eventually(d, 'events', new RegExp(`(leader|elected): ${first}(?!.*(leader|elected): )`, 's'))
   },
 
   async 'a replica is slowed down, drained, stopped and started'(d: TestDeployment) {

@@ -1,10 +1,14 @@
-// Tests the library in child processes, which must end by themselves and leave no output or files.
+// Tests the library, mostly in child processes, which must end by themselves and leave no output or files.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
+import { Listeners } from '../frontend/http/listeners.ts'
+import { startTracker } from '../library.ts'
 import { createTempDir } from './process.case.ts'
 
 for (const [scenario, name, left = ''] of [
@@ -21,3 +25,15 @@ for (const [scenario, name, left = ''] of [
     )
     assert.deepEqual({ code, out, err }, { code: 0, out: `left: ${left}\n`, err: '' })
   })
+
+test('port 0 gives a free HTTP port although another program takes the first one during the start', async (t) => {
+  const { open } = Listeners.prototype
+  await using other = createServer()
+  t.mock.method(Listeners.prototype, 'open', async function (this: Listeners) {
+    if (!other.listening) await once(other.listen(this.port, '127.0.0.1'), 'listening')
+    await open.call(this)
+  })
+  await using tracker = await startTracker({ hosts: ['127.0.0.1'], udpPort: 0, httpPort: 0 })
+  const announceUrl = tracker.announceUrls.find((url) => url.startsWith('http'))
+  assert.match(await (await fetch(announceUrl!)).text(), /failure reason/)
+})
