@@ -233,9 +233,9 @@ async function screenshot(page: Page, name: string): Promise<number> {
 async function forceElection(pids: ReadonlyMap<string, number>, page: Page): Promise<void> {
   const status = page.getByRole('status').filter({ hasText: / leads \d/ })
   await status.waitFor()
-  const oldLeader = (await status.textContent())!.split(' ')[0]!
+  const oldLeader = /r\d/.exec((await status.textContent())!)![0]
   process.kill(pids.get(oldLeader)!, 'SIGSTOP')
-  await page.getByText(`Unavailable: ${oldLeader}.`).waitFor()
+  await page.getByText(`not serving: ${oldLeader}`).waitFor()
   process.kill(pids.get(oldLeader)!, 'SIGCONT')
 }
 

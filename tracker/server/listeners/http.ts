@@ -23,6 +23,8 @@ import { ControlRelay, type ControlRelayOptions } from './control-relay.ts'
 import { webUiFile } from './web-ui.ts'
 
 type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets'> & {
+  /** The configured port. It differs from `port` if it is 0. */
+  readonly httpPort: number
   readonly namedPeers: NamedPeers
   readonly shards: ShardClient
   readonly shardAdmin: Pick<ShardAdmin, 'list' | 'findConfigLeader'>
@@ -97,23 +99,31 @@ export async function openHttp(
     await listing.stop()
     relay.stop()
   }
-  const http = await startHttp({
-    ...options,
-    rpc: trackerRpcHandlerFactory({
-      publish: replica.publishTorrent,
-      shards: options.shards,
-      serveSwarmListing: (request) => listing.call(request, authenticator.slotOwnerOf(request)),
-      serveControlApi: (request) => relay.relayCall(request),
-      permissionOf,
-      namedPeers: options.namedPeers,
-    }),
-    webUiFile,
-    webSockets: web.upgrade,
-    onError: (err) => log.error({ err }, 'an HTTP request failed'),
-  }).catch(async (error) => {
-    await stop()
-    throw error
-  })
+  const listenOn = (port: number) =>
+    startHttp({
+      ...options,
+      port,
+      rpc: trackerRpcHandlerFactory({
+        publish: replica.publishTorrent,
+        shards: options.shards,
+        serveSwarmListing: (request) => listing.call(request, authenticator.slotOwnerOf(request)),
+        serveControlApi: (request) => relay.relayCall(request),
+        permissionOf,
+        namedPeers: options.namedPeers,
+      }),
+      webUiFile,
+      webSockets: web.upgrade,
+      onError: (err) => log.error({ err }, 'an HTTP request failed'),
+    })
+  // Another socket can get a port that the system has picked, once the startup server has closed it.
+  const pickAnotherPort = (error: NodeJS.ErrnoException) =>
+    options.httpPort === 0 && error.code === 'EADDRINUSE' ? listenOn(0) : Promise.reject(error)
+  const http = await listenOn(options.port)
+    .catch(pickAnotherPort)
+    .catch(async (error) => {
+      await stop()
+      throw error
+    })
   return {
     port: http.port,
     hosts: http.hosts,

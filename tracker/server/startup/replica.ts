@@ -207,18 +207,17 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
   // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
   const limits = {
     ...httpLimitsOf(config),
+    port: httpPort,
     udpPort: udp.ports.udp,
     ...forMainThread,
     log,
     tls,
   }
-  const options = { ...config, ...shared, ...report, ...limits, ...shardOperations, namedPeers }
-  const open = (port: number) => openHttp({ ...options, port }, controlListener, replica)
-  const http = await open(httpPort).catch((error: NodeJS.ErrnoException) => {
-    // Another socket can get a port that the system has picked, once the startup server has closed it.
-    if (config.httpPort === 0 && error.code === 'EADDRINUSE') return open(0)
-    throw error
-  })
+  const http = await openHttp(
+    { ...config, ...shared, ...report, ...limits, ...shardOperations, namedPeers },
+    controlListener,
+    replica,
+  )
   statsSources.http = http
   stops.push(() => http.stop())
 
