@@ -74,7 +74,7 @@ export class Session {
   keptFiles: readonly KeptFile[] = []
   private activeRateLimits: ActiveRateLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
-  private readonly pendingRemovals = new Map<string, Promise<unknown>>()
+  private readonly pendingRemovals = new Map<string, { entry: TorrentHandle; done: Promise<unknown> }>()
   private readonly intervalTimers: NodeJS.Timeout[] = []
   /**
    * The tail of the queue of torrent removals. They run one at a time, so that each sees whether the previous
@@ -188,7 +188,7 @@ export class Session {
   async add(found: TorrentSource, fields: NewRecord, options: AddOptions = {}): Promise<AddResult> {
     const { infoHashV1, infoHashV2, name, tiers, webSeeds, file, link } = found
     const infoHash = (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
-    while (this.pendingRemovals.has(infoHash)) await this.pendingRemovals.get(infoHash)
+    while (this.pendingRemovals.has(infoHash)) await this.pendingRemovals.get(infoHash)!.done
     if (this.isStopped) throw agentStoppingError()
     const folder = options.incompleteDir ?? fields.folder
     const record: TorrentRecord = {
@@ -340,10 +340,8 @@ export class Session {
         entry.remove(data, adopted),
       )
       this.lastQueuedRemoval = removal.catch(() => {})
-      this.pendingRemovals.set(
-        infoHash,
-        this.lastQueuedRemoval.then(() => this.pendingRemovals.delete(infoHash)),
-      )
+      const done = this.lastQueuedRemoval.then(() => this.pendingRemovals.delete(infoHash))
+      this.pendingRemovals.set(infoHash, { entry, done })
       return removal
     })
     await Promise.allSettled(removals)
@@ -375,20 +373,25 @@ export class Session {
   }
 
   /**
-   * Only its first check shows which files a torrent uses. Waits for that check of each torrent that may
-   * use files of `entries`. Call it before deleting or moving those files.
+   * Waits for the first check, move or removal of each torrent that may use files of `entries`. Until that
+   * ends, it is unknown whether the torrent needs them. Call it before moving or deleting those files. For
+   * a removal, it also checks torrents that were added paused.
    */
-  async waitForCrossSeeds(entries: readonly TorrentHandle[], checksPaused = false): Promise<void> {
+  async waitForCrossSeeds(entries: readonly TorrentHandle[], isRemoval = false): Promise<void> {
     const lengthsOf = ({ fileManager }: TorrentHandle) =>
       fileManager?.outline.files.map((file) => file.lengthBytes) ?? []
     const lengths = new Set(entries.flatMap(lengthsOf))
+    const mayShare = (other: TorrentHandle) => lengthsOf(other).some((length) => lengths.has(length))
+    // Removals already run one at a time.
+    for (const { entry, done } of isRemoval ? [] : this.pendingRemovals.values())
+      if (mayShare(entry)) await done
     for (const other of this.torrents.values()) {
+      if (isRemoval && other.isRelocating && mayShare(other)) await other.whenIdle()
       const files = other.fileManager
-      if (files?.ledger.hasFinalPaths !== false || entries.includes(other)) continue
-      if (!lengthsOf(other).some((length) => lengths.has(length))) continue
+      if (files?.ledger.hasFinalPaths !== false || entries.includes(other) || !mayShare(other)) continue
       if (!(await files.isNameTakenIn(await files.folderToCheck()))) continue
       await other.whenIdle()
-      if (checksPaused && files.ledger.files.length === 0)
+      if (isRemoval && files.ledger.files.length === 0)
         await Promise.allSettled([other.requestRecheck(), other.startOrStopAsConfigured()])
       if (this.isStopped) throw agentStoppingError()
     }

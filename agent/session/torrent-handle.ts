@@ -118,6 +118,7 @@ export class TorrentHandle {
   private finalMoveError: string | null = null
   /** True while the move out of the incomplete directory or the completion hook is in progress. */
   private isFinishingDownload = false
+  private relocationCount = 0
   /** True if the completion hook has failed. It runs again after `resume` or a restart. */
   private hasHookFailed = false
   private peerDiscovery: PeerDiscovery | null = null
@@ -600,6 +601,7 @@ export class TorrentHandle {
   private async runWithTorrentClosed<T>(
     work: (files: TorrentFiles, operation: FileOperationControls) => Promise<T>,
   ): Promise<T> {
+    this.relocationCount++
     return await this.enqueue(async () => {
       if (this.isStoppedPermanently) throw agentStoppingError()
       const closed = this.close()
@@ -616,7 +618,15 @@ export class TorrentHandle {
       } finally {
         this.enter(STOPPED)
       }
-    }).finally(() => this.startOrStopAsConfigured())
+    }).finally(() => {
+      this.relocationCount--
+      return this.startOrStopAsConfigured()
+    })
+  }
+
+  /** True while a move or rename is unfinished. */
+  get isRelocating(): boolean {
+    return this.relocationCount > 0 || this.record.previousFolders.length > 0
   }
 
   /** Enters the `checking` phase, and returns its abort signal and progress callback. */

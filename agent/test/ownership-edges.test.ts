@@ -7,6 +7,7 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
+import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { TorrentRun } from '../engine/torrent-loop.ts'
 import { TorrentHandle } from '../session/torrent-handle.ts'
@@ -493,3 +494,31 @@ for (const isCrossSeed of [false, true])
       await added
       assert.equal(fs.existsSync(f.downloadPath('film.mkv')), isCrossSeed)
     })
+
+for (const first of ['move', 'removal'])
+  test(`a move and a removal do not keep a shared file for each other (first: ${first})`, async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    const second = makeCrossSeedTorrent(torrent)
+    await f.addAndDownload(torrent)
+    await f.addAndCheck(second)
+    // The first command pauses after its search for the file's users, so that the other one can search too.
+    const [searched, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const { otherTorrentsUsingFiles: search } = LedgerRegistry.prototype
+    let searchCount = 0
+    t.mock.method(
+      LedgerRegistry.prototype,
+      'otherTorrentsUsingFiles',
+      async function (this: LedgerRegistry, ...parameters: Parameters<typeof search>) {
+        const users = await search.apply(this, parameters)
+        if (parameters[2]) return users
+        if (++searchCount > 1) released.resolve()
+        searched.resolve()
+        await awaitOrTimeOut(1000, released.promise)
+        return users
+      },
+    )
+    const commands = [() => f.move(second, 'done'), () => f.removeWithData(torrent)]
+    if (first === 'removal') commands.reverse()
+    await Promise.all([commands[0]!(), searched.promise.then<unknown>(commands[1])])
+    f.assertExactFiles(fileContentsByPath(torrent, 'done'))
+  })
