@@ -415,17 +415,22 @@ export const planScaleDown = (v: PlannerView): PlannerDecision | null => {
   const leader = v.leader!
   const top = statefulSet.replicas - 1
   if (leaderRemovedByScaleDown(v) !== null) {
-    const to = chooseNextLeader(v, (_, ordinal) => ordinal < targetSize)
-    if (to === null)
+    // The replicas that stay may all be learners. The tracker promotes a learner in place of each removed
+    // voter, so until then any voter below the highest ordinal may lead.
+    const hasReadyLearner = learnersReadyForPromotion(v).length > 0
+    const mustTransfer = !hasReadyLearner || leader.podOrdinal >= top
+    const to = chooseNextLeader(v, (_, i) => i < (hasReadyLearner && mustTransfer ? top : targetSize))
+    if (to !== null)
+      return {
+        step: { kind: 'transfer', requestPodName: leader.podName, newLeaderID: to.id, memberName: to.name },
+        reason: 'ScalingDown',
+        message: `transferring leadership from ${leader.podName} to ${to.name} before scaling down`,
+      }
+    if (mustTransfer)
       return waitDecision(
         'ScalingDown',
         `cannot remove the leader ${leader.podName} yet: no other voter is ready to take over`,
       )
-    return {
-      step: { kind: 'transfer', requestPodName: leader.podName, newLeaderID: to.id, memberName: to.name },
-      reason: 'ScalingDown',
-      message: `transferring leadership from ${leader.podName} to ${to.name} before scaling down`,
-    }
   }
   const member = v.raftMembers.find((m) => m.podOrdinal === top)
   if (member === undefined)
