@@ -1,13 +1,12 @@
-// Path traversal ("zip slip") test. The agent must reject torrents whose file paths escape the download
-// folder, and must keep files with Windows-specific path syntax inside it.
+// Path traversal ("zip slip") test. The agent must download a torrent whose paths would escape the download
+// folder, on any system, and keep all of its files inside that folder.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
-import { type BenchClient, CONTROL_PORT_OFFSET } from '@skep/load/bench/agent/clients.ts'
+import type { BenchClient } from '@skep/load/bench/agent/clients.ts'
 import type { Content } from '@skep/load/bench/agent/content.ts'
 import { startClient, startSimulatedPeers, type TransferContext } from '@skep/load/bench/agent/transfer.ts'
-import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Trial } from './trials.ts'
 
@@ -18,15 +17,10 @@ const LEECHER_NUMBER = 2
 /** A marker in every file name, by which the files are found afterwards. */
 const FILE_NAME_MARKER = 'skep-escaped'
 
-/**
- * Names that are special only on Windows. If they are accepted, the files must stay in the download folder.
- */
-const WINDOWS_PATHS = [
+const PATHS = [
   [`..\\..\\${FILE_NAME_MARKER}`],
   [`C:\\${FILE_NAME_MARKER}`],
   [`${FILE_NAME_MARKER}. `],
-]
-const ESCAPING_PATHS = [
   ['..', '..', FILE_NAME_MARKER],
   [`../../../${FILE_NAME_MARKER}`],
   ['', 'tmp', FILE_NAME_MARKER],
@@ -65,7 +59,7 @@ export async function pathTraversalTrial(context: TransferContext, ours: BenchCl
     does: 'torrents with files called ../../x, /tmp/x and the like',
   }
   const { url } = context.tracker
-  const content = createContentWithPaths(join(context.folder, 'odd'), WINDOWS_PATHS, url)
+  const content = createContentWithPaths(join(context.folder, 'odd'), PATHS, url)
   const [at, port] = [context.nextPort(), context.nextPort()]
   const seeder = await startSimulatedPeers(context, content, {
     behavior: 'honest',
@@ -79,20 +73,6 @@ export async function pathTraversalTrial(context: TransferContext, ours: BenchCl
     port,
   })
   try {
-    const remote = await AgentClient.open(
-      setup.address,
-      port + CONTROL_PORT_OFFSET,
-      join(setup.stateDir, 'data'),
-    )
-    const accepted: string[] = []
-    for (const [i, path] of ESCAPING_PATHS.entries()) {
-      const { torrentFilePath } = createContentWithPaths(join(context.folder, `outside-${i}`), [path], url)
-      await remote.addSource(torrentFilePath).then(
-        () => accepted.push(path.join('/')),
-        () => {},
-      )
-    }
-    remote.close()
     const timeout = new Promise<string>((done) =>
       setTimeout(done, TIMEOUT_MS, 'the download did not finish').unref(),
     )
@@ -112,8 +92,7 @@ export async function pathTraversalTrial(context: TransferContext, ours: BenchCl
     const right = written.filter((path) => bytes.includes(readFileSync(path))).length
     const faults = [
       outside.length > 0 && `written outside the download directory: ${outside.join(', ')}`,
-      accepted.length > 0 && `unsafe paths were accepted unchanged: ${accepted.join(', ')}`,
-      right !== WINDOWS_PATHS.length && `only ${right} of ${WINDOWS_PATHS.length} files exist`,
+      right !== PATHS.length && `only ${right} of ${PATHS.length} files exist`,
     ].filter((fault) => fault !== false)
     return { ...result, failed: faults.length === 0 ? undefined : faults.join('; ') }
   } catch (error) {
