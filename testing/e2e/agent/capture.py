@@ -2,6 +2,7 @@
 # connections that offer or use PEX (BEP 11). Encrypted connections are not decoded.
 # Usage: capture.py INTERFACE HEX_INFO_HASH...   On SIGTERM, prints the counts per info-hash as one JSON line.
 import json
+import re
 import signal
 import socket
 import struct
@@ -10,6 +11,8 @@ import sys
 ALL = 3
 hashes = {bytes.fromhex(text): {"dht": 0, "lsd": 0, "pex": 0, "connections": 0} for text in sys.argv[2:]}
 flows = {}
+# An extended handshake that enables PEX, or a PEX message. The message ID 0 disables an extension (BEP 10).
+PEX = re.compile(rb"6:ut_pexi(?!0e)|5:added\d+:")
 
 
 def udp(payload):
@@ -27,7 +30,7 @@ def tcp(flow, payload):
     seen = hashes.get(flows.get(flow))
     if seen is not None:
         seen["connections"] += payload.startswith(b"\x13BitTorrent protocol")
-        seen["pex"] += b"ut_pex" in payload
+        seen["pex"] += PEX.search(payload) is not None
 
 
 def packet(frame):
