@@ -13,6 +13,11 @@ const IPV6_PREFIX = '3ffe:87::'
 export const HUB_IPV6_ADDRESS = `${IPV6_PREFIX}1`
 /** Lifetime of a host's holder process, so that a leaked host ends by itself. */
 const HOST_LIFETIME_SECONDS = 3600
+/**
+ * Without its own MAC address, a bridge uses the lowest one of its ports. Reconnecting a host could then
+ * change it, and the other hosts would lose the bridge until their neighbor entries expire.
+ */
+const HUB_MAC = '02:87:00:00:00:01'
 /** An unused MAC address. Packets sent to it are silently dropped. */
 const BLACKHOLE_MAC = '02:de:ad:00:00:01'
 
@@ -43,7 +48,7 @@ export async function buildNetwork(
   seconds = HOST_LIFETIME_SECONDS,
 ): Promise<Host[]> {
   runIpCommand('link', 'set', 'lo', 'up')
-  runIpCommand('link', 'add', 'hub', 'type', 'bridge')
+  runIpCommand('link', 'add', 'hub', 'address', HUB_MAC, 'type', 'bridge')
   runIpCommand('link', 'set', 'hub', 'up')
   runIpCommand('addr', 'add', `${HUB_IPV4_ADDRESS}/24`, 'dev', 'hub')
   runIpCommand('addr', 'add', `${HUB_IPV6_ADDRESS}/64`, 'dev', 'hub', 'nodad')
