@@ -28,6 +28,9 @@ const LIBTORRENT_UTP_SETTINGS = {
   enable_outgoing_utp: true,
   enable_incoming_utp: true,
   enable_outgoing_tcp: false,
+  // By default, libtorrent gives up when a packet is lost three times. At a loss of 3%, that happens to one
+  // of the 3,000 packets in about 8% of the transfers.
+  utp_num_resends: 8,
 }
 /** Transmission 3.00 reaches UDP trackers only over IPv4. */
 const IPV6_TRACKER_URL = `http://[${HUB_IPV6_ADDRESS}]:${HTTP_PORT}/announce`
@@ -38,6 +41,7 @@ type PeerOptions = {
   readonly seeds: boolean
   readonly downloadLimit?: number
   readonly family?: 4 | 6
+  readonly libtorrentPort?: number
 }
 
 const trackerUrlFor = (family: 4 | 6): string => (family === 4 ? TRACKER_URL : IPV6_TRACKER_URL)
@@ -58,7 +62,7 @@ async function startPeer(
   shared: SharedTorrent,
   options: PeerOptions,
 ): Promise<() => Promise<unknown>> {
-  const { host, seeds, downloadLimit, family = 4 } = options
+  const { host, seeds, downloadLimit, family = 4, libtorrentPort = PEER_PORT } = options
   const folder = seeds ? shared.folder : join(fixture.folder, `downloads-${host}`)
   const countPeers = async (): Promise<number> => {
     const counts = await scrape(HUB_IPV4_ADDRESS, UDP_PORT, shared.infoHash)
@@ -78,7 +82,7 @@ async function startPeer(
       sources: [shared.torrentPath],
       settings: {
         ...LIBTORRENT_UTP_SETTINGS,
-        listen_interfaces: `${family === 4 ? '0.0.0.0' : '[::]'}:${PEER_PORT}`,
+        listen_interfaces: `${family === 4 ? '0.0.0.0' : '[::]'}:${libtorrentPort}`,
       },
       ...(downloadLimit && { downloadLimit }),
     })
@@ -192,7 +196,10 @@ const holePunchScenario = (seeder: PeerKind, relay: PeerKind, leecher: PeerKind)
       // then dial too, which can open both routers without a rendezvous.
       runOn(routers[0]!, `nft add rule inet filter forward ip daddr ${HUB_IPV4_ADDRESS} drop`)
       await sleep(FIRST_PEX_WAIT_MS)
-      const elapsed = await timeDownload(await startPeer(fixture, leecher, shared, { host: 1, seeds: false }))
+      // Both sides dial at the rendezvous, but only the seeder's dial is sure to find an open router.
+      // libtorrent keeps the dial of the side with the lower port, and chooses at random between equal ports.
+      const leecherOptions = { host: 1, seeds: false, libtorrentPort: PEER_PORT + 1 }
+      const elapsed = await timeDownload(await startPeer(fixture, leecher, shared, leecherOptions))
       if (await hasContent(join(fixture.folder, 'downloads-2', shared.name), shared))
         throw new Error('the relay has the whole file, so the leecher may not have reached the seeder')
       return elapsed
