@@ -143,7 +143,10 @@ export class UserFiles {
 
   /** Replaces a file with a copy that has the same bytes and mtime, as `rsync -a` to a new disk does. */
   copyInPlace(path: string): void {
-    fs.cpSync(path, `${path}.new`, { preserveTimestamps: true })
+    fs.copyFileSync(path, `${path}.new`)
+    // `preserveTimestamps` would round to milliseconds, and rsync does not.
+    const seconds = (Number(fs.statSync(path, { bigint: true }).mtimeNs / 1000n) + 0.5) / 1e6
+    fs.utimesSync(`${path}.new`, seconds, seconds)
     fs.renameSync(`${path}.new`, path)
     const file = this.at(path)
     if (file !== undefined) file.identities = file.paths.map(identity)
