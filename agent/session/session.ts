@@ -389,6 +389,7 @@ export class Session {
       if (isRemoval && other.isRelocating && mayShare(other)) await other.whenIdle()
       const files = other.fileManager
       if (files?.ledger.hasFinalPaths !== false || entries.includes(other) || !mayShare(other)) continue
+      if (!isRemoval && other.record.paused && files.ledger.files.length === 0) continue
       if (!(await files.isNameTakenIn(await files.folderToCheck()))) continue
       await other.whenIdle()
       if (isRemoval && files.ledger.files.length === 0)

@@ -10,6 +10,7 @@ import { describe, test } from 'node:test'
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { TorrentRun } from '../engine/torrent-loop.ts'
+import { TorrentFiles } from '../session/torrent-files.ts'
 import { TorrentHandle } from '../session/torrent-handle.ts'
 import { LedgerRegistry } from '../storage/guard/registry.ts'
 import {
@@ -522,3 +523,12 @@ for (const first of ['move', 'removal'])
     await Promise.all([commands[0]!(), searched.promise.then<unknown>(commands[1])])
     f.assertExactFiles(fileContentsByPath(torrent, 'done'))
   })
+
+test('a move does not access the directory of a paused torrent, whose disk may not respond', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  await f.addAndDownload(torrent)
+  await f.addAndCheck(singleFileTorrent(), { folder: f.downloadPath('other'), start: 'paused' })
+  const probe = t.mock.method(TorrentFiles.prototype, 'isNameTakenIn')
+  await f.move(torrent, 'done')
+  assert.equal(probe.mock.callCount(), 0)
+})
