@@ -114,8 +114,11 @@ test('names a shard that lacks a revocation, which fails only temporarily for a 
     assert.notEqual(code, 0)
     assert.match(err, /stored, but not yet in effect on shard 1\./)
   }
-  assert.deepEqual(await shardsBehind(), [1])
-  assert.match((await ctlAt(replicaOf(2), 'shards')).text, /shard 1 does not have the newest configuration/)
+  // Only the leader of shard 0 knows this, and a listing does not wait long for its report.
+  await until('only shard 1 is behind', WAIT_MS, async () => (await shardsBehind()).join() === '1')
+  await until('skep ctl shards names shard 1', WAIT_MS, async () =>
+    (await ctlAt(replicaOf(2), 'shards')).text.includes('shard 1 does not have the newest configuration'),
+  )
 
   // Shard 1 now runs without a connection to shard 0.
   signal(0, 'SIGSTOP')
