@@ -225,7 +225,8 @@ export class OwnershipLedger {
     if (snapshot?.files.length !== this.partsFileIndex + 1) return
     this.root = intern(snapshot.root)
     for (const record of snapshot.files) record.root ??= this.root
-    this.files = snapshot.files as FileRecord[]
+    // The parsed array has spare capacity, which would cost each dormant torrent over 100 bytes.
+    this.files = snapshot.files.slice() as FileRecord[]
     for (const directory of snapshot.directories) this.directories.add(directory)
     for (const region of snapshot.regions) this.writes.writtenRegions.add(region)
     for (const line of rest) {
