@@ -269,8 +269,12 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<vo
     },
   )
   reportOmittedPasskeyFields(context, published)
+  for (const pattern of published.unusedPatterns ?? [])
+    printToStderr(`The pattern ${pattern} matches no file of the repository.`)
   if (!json && published.commit) printToStderr(`The files are those of the commit ${published.commit}.`)
   if (!json) printToStderr(formatPublishReport(published).join('\n'))
+  if (!json && published.audience === 'machine' && published.magnet.includes('&tr='))
+    printToStderr('Another agent uses a tracker on this machine only if you name it: add LINK --tracker URL')
   printResult(published, `${published.infoHash}\n${published.magnet}\n${published.torrent}`)
 }
 

@@ -130,16 +130,24 @@ export class CommandHandler implements ControlledAgent {
    * Runs a control command. System call errors, such as a full disk or a missing permission, become a
    * `CommandError` with the code `impossible`, so that the user sees them as ordinary failures.
    */
-  async runCommand(command: SessionCommand, progress: (share: number) => void): Promise<CommandResult> {
+  async runCommand(
+    command: SessionCommand,
+    progress: (share: number) => void,
+    signal = this.options.signal,
+  ): Promise<CommandResult> {
     try {
-      return await this.dispatch(command, progress)
+      return await this.dispatch(command, progress, signal)
     } catch (error) {
       const { syscall, message } = error as NodeJS.ErrnoException
       throw syscall === undefined ? error : new CommandError('impossible', message)
     }
   }
 
-  private async dispatch(command: SessionCommand, progress: (share: number) => void): Promise<CommandResult> {
+  private async dispatch(
+    command: SessionCommand,
+    progress: (share: number) => void,
+    signal: AbortSignal,
+  ): Promise<CommandResult> {
     const { session } = this
     switch (command.command) {
       case 'add':
@@ -171,7 +179,7 @@ export class CommandHandler implements ControlledAgent {
       case 'export':
         return await this.exportTorrent(command)
       case 'publish':
-        return await this.publish(command, progress)
+        return await this.publish(command, progress, AbortSignal.any([signal, this.options.signal]))
       case 'datasets':
       case 'dataset-set':
       case 'dataset-remove':
@@ -223,6 +231,7 @@ export class CommandHandler implements ControlledAgent {
   private async publish(
     command: CommandOf<'publish'>,
     progress: (share: number) => void,
+    signal: AbortSignal,
   ): Promise<CommandResult> {
     const { context, allowedPaths, settingsStore } = this.session
     if (!isOriginUrl(command.path)) {
@@ -231,19 +240,28 @@ export class CommandHandler implements ControlledAgent {
           'malformed',
           'a digest, credentials and patterns apply only to a URL, not to a path',
         )
-      return await this.createAndSeedTorrent(command, progress)
+      return await this.createAndSeedTorrent({ ...command, signal }, progress)
     }
     const downloadDir = await allowedPaths.resolveDestination(settingsStore.settings.downloadDir)
     await allowedPaths.boundary.requireDisk(downloadDir)
     const { downloadForPublishing } = await import('./origin/publish.ts')
     let reported = 0
-    const { commit, ...downloaded } = await downloadForPublishing(command, downloadDir, context, {
-      signal: this.options.signal,
-      onBytes(_, fraction) {
-        if (fraction >= reported + 0.01) progress((reported = fraction))
+    const { commit, unusedPatterns, ...downloaded } = await downloadForPublishing(
+      command,
+      downloadDir,
+      context,
+      {
+        signal,
+        onBytes(_, fraction) {
+          if (fraction >= reported + 0.01) progress((reported = fraction))
+        },
       },
-    })
-    return { ...(await this.createAndSeedTorrent({ ...command, ...downloaded }, () => {})), commit }
+    )
+    return {
+      ...(await this.createAndSeedTorrent({ ...command, ...downloaded }, () => {})),
+      commit,
+      unusedPatterns,
+    }
   }
 
   private async dispatchOrganizingCommand(command: CommandOf<OrganizingCommandName>): Promise<CommandResult> {
@@ -365,7 +383,10 @@ export class CommandHandler implements ControlledAgent {
   }
 
   private async createAndSeedTorrent(
-    command: Omit<CommandOf<'publish'>, 'command' | 'id'> & { readonly webSeeds?: readonly string[] },
+    command: Omit<CommandOf<'publish'>, 'command' | 'id'> & {
+      readonly webSeeds?: readonly string[]
+      readonly signal?: AbortSignal
+    },
     onProgress: (share: number) => void,
     origin: PublishDirOrigin | null = null,
   ): Promise<Results['publish']> {
@@ -386,12 +407,12 @@ export class CommandHandler implements ControlledAgent {
     if (!existsSync(path)) throw new CommandError('unknown', `${command.path}: no such file or directory`)
     const { signal, trackerApiUrls } = this.options
     return await publishPath(session, {
+      signal,
       ...command,
       path,
       trackers,
       origin,
       trackerApiUrls,
-      signal,
       onProgress,
     })
   }

@@ -80,7 +80,7 @@ export class ControlConnection implements FeedSubscriber {
   private commandsInFlight = 0
   /** Polls the details of the watched torrent. */
   private watchTimer: NodeJS.Timeout | undefined
-  private isClosed = false
+  private readonly closing = new AbortController()
 
   constructor(options: ControlConnectionOptions) {
     this.options = options
@@ -108,7 +108,7 @@ export class ControlConnection implements FeedSubscriber {
   }
 
   send(message: string): void {
-    if (!this.isClosed) this.options.socket.send(message)
+    if (!this.closing.signal.aborted) this.options.socket.send(message)
   }
 
   isSendBufferFull(ignoredBytes = 0): boolean {
@@ -116,7 +116,7 @@ export class ControlConnection implements FeedSubscriber {
   }
 
   onClose(): void {
-    this.isClosed = true
+    this.closing.abort(new CommandError('impossible', 'the client has disconnected'))
     this.unsubscribe()
     clearInterval(this.watchTimer)
   }
@@ -151,7 +151,7 @@ export class ControlConnection implements FeedSubscriber {
     }
     this.sendMessage(reply)
     // For `subscribe`, send the first state snapshot after the reply, so that the client can match the two.
-    if (command.command !== 'subscribe' || this.isClosed) return
+    if (command.command !== 'subscribe' || this.closing.signal.aborted) return
     this.unsubscribe()
     const { stateFeed, dataSaverFeed } = this.options
     const selectedFeed = command.dataSaver ? dataSaverFeed : stateFeed
@@ -212,8 +212,11 @@ export class ControlConnection implements FeedSubscriber {
         await push.sendTestNotification(command.endpoint)
         return null
       default:
-        return await agent.runCommand(command, (progress) =>
-          this.sendMessage({ kind: 'progress', id: command.id, progress }),
+        return await agent.runCommand(
+          command,
+          (progress) => this.sendMessage({ kind: 'progress', id: command.id, progress }),
+          // With a key, the client can get the result on another connection.
+          command.key === undefined ? this.closing.signal : undefined,
         )
     }
   }
@@ -224,7 +227,7 @@ export class ControlConnection implements FeedSubscriber {
     dataSaver: boolean,
   ): void {
     clearInterval(this.watchTimer)
-    if (infoHash === null || this.isClosed) return
+    if (infoHash === null || this.closing.signal.aborted) return
     if (this.options.agent.getTorrentDetails(infoHash, []) === null)
       throw new CommandError('unknown', `unknown torrent ${infoHash}`)
     const watched: WatchedTorrent = {

@@ -201,8 +201,10 @@ function describeStatus({ statusCode, headers }: IncomingMessage): string {
   const hint =
     statusCode === 401 || statusCode === 403
       ? '; check the name and the credentials'
-      : region !== '' && statusCode! <= 400
-        ? `; the bucket is in the region ${region}`
-        : ''
+      : statusCode === 404
+        ? '; check the name'
+        : region !== '' && statusCode! <= 400
+          ? `; the bucket is in the region ${region}`
+          : ''
   return `HTTP status ${statusCode}${hint}`
 }

@@ -3,9 +3,11 @@
 import assert from 'node:assert/strict'
 import { hash, randomBytes } from 'node:crypto'
 import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
-import type { IncomingMessage } from 'node:http'
+import type { IncomingMessage, ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import type { Logger } from '@skep/runtime/log.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { entityTagOf } from '@skep/testing/origin.ts'
 import type { HttpSource } from '@skep/wire/agent/datasets.ts'
 import { DatasetAccess } from '../../discovery/dataset-access.ts'
@@ -15,6 +17,7 @@ import { HashPool } from '../../storage/io/hashing/pool.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
 import { createTorrent } from '../create/create.ts'
 import { newFetch, sourceOf, startOrigin } from './fetch.case.ts'
+import { downloadForPublishing } from './publish.ts'
 
 const BYTES = randomBytes(200_000)
 
@@ -67,6 +70,47 @@ test('a URL with credentials is no web seed, and a failed download leaves no fil
     const { magnet, torrent } = await client.request({ command: 'publish', name: `file-${i}`, ...command })
     assert.doesNotMatch(magnet + (await readFile(torrent, 'latin1')), /secret|url-list|ws=/)
   }
+})
+
+test('a client that disconnects cancels its `publish`, unless it can ask again with a key', async (t) => {
+  const origin = await startOrigin(t)
+  for (const key of [undefined, 'a key of the web UI']) {
+    const { client, downloadDir } = await startTestAgent(await makeTempDir(t))
+    const { promise: started, resolve } = Promise.withResolvers<ServerResponse>()
+    origin.intercept = (request, response) => {
+      if (!isProbe(request)) resolve(response.writeHead(200, { 'content-length': BYTES.length }))
+      return !isProbe(request)
+    }
+    const command = { command: 'publish', path: origin.serve('/file', BYTES), key } as const
+    const reply = client.request(command)
+    const response = await started
+    response.write(BYTES.subarray(0, 1000))
+    client.close()
+    await assert.rejects(reply)
+    if (key !== undefined) response.end(BYTES.subarray(1000))
+    const expected = key === undefined ? '' : 'file'
+    await until('the fetch ends', 10_000, async () => (await readdir(downloadDir)).join() === expected)
+  }
+})
+
+test('a `publish` that is canceled while it waits for the origin rejects with the reason', async (t) => {
+  const [origin, aborter, reason] = [await startOrigin(t), new AbortController(), new Error('canceled')]
+  origin.intercept = (_, response) => !!response.writeHead(503).end()
+  const log = { warn: () => setImmediate(() => aborter.abort(reason)) } as unknown as Logger
+  const download = downloadForPublishing(
+    {
+      command: 'publish',
+      id: 1,
+      path: origin.serve('/file', BYTES),
+      version: 'v1',
+      private: false,
+      passkeys: false,
+    },
+    await makeTempDir(t),
+    { network: DIRECT_NETWORK, userAgent: 'test', log },
+    { signal: aborter.signal, onBytes: () => {} },
+  )
+  await assert.rejects(download, reason)
 })
 
 test('a broken download is resumed, or restarted if the file has changed', async (t) => {

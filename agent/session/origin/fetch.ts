@@ -35,6 +35,8 @@ export type FetchOptions = Omit<ClientOptions, 'authorization' | 'ca'> & {
 export type Fetched = {
   /** The commit of a Git repository. */
   readonly commit: string | undefined
+  /** The patterns that match no file of a repository. */
+  readonly unusedPatterns: readonly string[]
   /** The fingerprints of each file, in the order of the torrent. */
   readonly fingerprints: readonly (readonly string[])[]
   /** The index in `knownFiles` of each file that was not downloaded, by its index in the torrent. */
@@ -96,9 +98,9 @@ export class OriginFetch {
     const aborter = new AbortController()
     const signal = AbortSignal.any([options.signal, aborter.signal])
     using client = new OriginClient({ ...options, ...source, signal })
-    const { commit, files } =
+    const { commit, files, unusedPatterns } =
       source.kind === 'urls'
-        ? { commit: undefined, files: [...source.files] as OriginFile[] }
+        ? { commit: undefined, files: [...source.files] as OriginFile[], unusedPatterns: [] }
         : await listRepository(client, source.repository, source)
     const knownByFingerprint = new Map(
       knownFiles.flatMap((known, index) => known.fingerprints.map((one) => [one, { ...known, index }])),
@@ -145,7 +147,7 @@ export class OriginFetch {
       const facts = [download.file, { ...download.file, sha256: file.sha256 ? undefined : download.sha256! }]
       fingerprints[index] = [...new Set(facts.map(fingerprintOf))].filter(Boolean)
     })
-    return { commit, fingerprints, reusedFiles, streamedHashes }
+    return { commit, unusedPatterns, fingerprints, reusedFiles, streamedHashes }
   }
 
   /** Deletes what earlier runs have stored, unless it is a download of one of `files`. */

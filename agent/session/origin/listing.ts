@@ -28,12 +28,16 @@ export function matchesPattern(path: string, pattern: string): boolean {
   return path.endsWith(last) && at <= path.length - last.length
 }
 
-/** Returns the selected files of a repository. Rejects with an `OriginError`. */
+/**
+ * Returns the selected files of a repository, and the patterns that match none of its files. Rejects with an
+ * `OriginError`.
+ */
 export async function listRepository(client: OriginClient, repository: string, options: OriginOptions) {
   const { include = [], exclude = [] } = options
   const invalid = (problem: string) =>
     new OriginError('InvalidSource', `cannot fetch ${repository}: ${problem}`)
   const files = new Map<string, OriginFile>()
+  const unusedPatterns = new Set([...include, ...exclude])
   let commit: string | undefined
   let listedCount = 0
   try {
@@ -43,6 +47,7 @@ export async function listRepository(client: OriginClient, repository: string, o
     commit = listing.commit
     for await (const file of listing.files) {
       const matches = (pattern: string): boolean => matchesPattern(file.path, pattern)
+      for (const pattern of unusedPatterns) if (matches(pattern)) unusedPatterns.delete(pattern)
       if ((include.length === 0 || include.some(matches)) && !exclude.some(matches))
         files.set(file.path, file)
       if (!Number.isSafeInteger(file.sizeBytes) || file.sizeBytes! < 0) throw new Error('a file has no size')
@@ -68,5 +73,5 @@ export async function listRepository(client: OriginClient, repository: string, o
     if (folders.some((folder) => files.has(folder)) || !isValidDatasetPath(path))
       throw invalid(`${JSON.stringify(path.slice(0, 200))} cannot be the path of a file; exclude it`)
   }
-  return { commit, files: [...files.values()] }
+  return { commit, files: [...files.values()], unusedPatterns: [...unusedPatterns] }
 }

@@ -73,19 +73,28 @@ export async function downloadForPublishing(
   const temporary = await mkdtemp(join(folder, '.skep-download-'))
   const storedAt = join(temporary, name)
   try {
-    const { commit, streamedHashes } = await new OriginFetch(isDirectory ? storedAt : temporary).run(source, {
+    const fetched = await new OriginFetch(isDirectory ? storedAt : temporary).run(source, {
       ...options,
       addressPolicy: newAddressPolicy([namedUrl], network),
       userAgent,
       torrent: { ...command, isDirectory },
-      onWaiting: (reason) => reason && log.warn({ name, reason }, 'waiting for the origin'),
+      onWaiting: (reason) => reason && log.warn({ path, reason }, 'waiting for the origin'),
     })
     // Unlike a rename, a link fails if another program has created the file meanwhile. Directories have
     // no hard links, and neither do some file systems, such as exFAT.
     await link(storedAt, path).catch(() => assertPathIsFree().then(() => rename(storedAt, path)))
     const isPublic = !isDirectory && command.authorization === undefined && !/\?|\/\/[^/]*@/.test(namedUrl)
-    return { path, commit, streamedHashes, includeHiddenFiles: true, webSeeds: isPublic ? [namedUrl] : [] }
+    const { commit, unusedPatterns, streamedHashes } = fetched
+    return {
+      path,
+      commit,
+      unusedPatterns,
+      streamedHashes,
+      includeHiddenFiles: true,
+      webSeeds: isPublic ? [namedUrl] : [],
+    }
   } catch (error) {
+    options.signal.throwIfAborted()
     throw error instanceof OriginError ? new CommandError('impossible', error.message) : error
   } finally {
     await rm(temporary, { recursive: true, force: true })

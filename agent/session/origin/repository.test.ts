@@ -65,13 +65,14 @@ test('`publish` takes the selected files of a repository into a new folder', asy
   await assert.rejects(client.request({ ...command, include: ['*.txt'] }), /select none of its 6 files/)
   await assert.rejects(
     client.request({ ...command, path: 'hf://acme/model@typo' }),
-    /model@typo: .*HTTP status 404/,
+    /model@typo: .*HTTP status 404; check the name/,
   )
   const accessKey = { accessKeyId: 'id', secretAccessKey: '' }
   await assert.rejects(client.request({ ...command, accessKey }), /set AWS_SECRET_ACCESS_KEY/)
   await assert.rejects(client.request({ ...command, path: 'hf://model' }), /must be hf:\/\/OWNER/)
-  const { commit } = await client.request({ ...command, include: ['*.json', '.git*'], exclude: ['onnx'] })
-  assert.equal(commit, HUB_COMMIT)
+  const patterns = { include: ['*.json', '*.typo', '.git*'], exclude: ['onnx', 'onx'] }
+  const { commit, unusedPatterns } = await client.request({ ...command, ...patterns })
+  assert.deepEqual([commit, unusedPatterns], [HUB_COMMIT, ['*.typo', 'onx']])
   assert.deepEqual(Object.keys(await readTree(join(downloadDir))).sort(), [
     'model/.gitattributes',
     'model/config.json',

@@ -30,9 +30,13 @@ export type ControlledAgent = {
   getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null
   /**
    * Executes a command, or rejects with a command error. Long-running commands call `progress` with a value
-   * from 0 to 1.
+   * from 0 to 1. `signal` cancels the download and the hashing of `publish`.
    */
-  runCommand(command: SessionCommand, progress: (part: number) => void): Promise<CommandResult>
+  runCommand(
+    command: SessionCommand,
+    progress: (part: number) => void,
+    signal?: AbortSignal,
+  ): Promise<CommandResult>
   /**
    * Returns a torrent's file for streaming, or null if the torrent or file does not exist. Throws a command
    * error if the file cannot be read at the moment.

@@ -757,9 +757,15 @@ export type PublishReport = {
   readonly skipped: readonly string[]
   readonly skippedCount: number
 }
-/** `torrent` is the path of the .torrent file on the agent's machine. `commit` is that of a Hub. */
+/** `torrent` is the path of the .torrent file on the agent's machine. */
 export type PublishResult = SharedTorrent &
-  PublishReport & { readonly infoHash: string; readonly commit?: string | undefined }
+  PublishReport & {
+    readonly infoHash: string
+    /** The commit of a Hub repository. */
+    readonly commit?: string | undefined
+    /** The `include` and `exclude` patterns that match no file of a repository. */
+    readonly unusedPatterns?: readonly string[]
+  }
 /** `torrent` is the .torrent file in base64. */
 export type ExportResult = SharedTorrent & { readonly name: string }
 /** `path` can be fetched from the control port without a token until `expiresAt` (Unix milliseconds). */
