@@ -258,7 +258,7 @@ export class CommandHandler implements ControlledAgent {
       },
     )
     return {
-      ...(await this.createAndSeedTorrent({ ...command, ...downloaded }, () => {})),
+      ...(await this.createAndSeedTorrent({ ...command, ...downloaded, signal }, () => {})),
       commit,
       unusedPatterns,
     }
