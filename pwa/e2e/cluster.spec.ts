@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'
-import { freePorts } from '@skep/testing/harness/ports.ts'
+import { freePort, freePorts } from '@skep/testing/harness/ports.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { assertNoCoveredControls, checkAccessibility, checkCurrentScreen } from './support/accessibility.ts'
@@ -155,7 +155,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   await field.fill('70000')
   await page.getByRole('button', { name: 'Save' }).click()
   await expect(page.getByRole('alert').filter({ hasText: 'must be a port' })).toBeVisible()
-  const [udp] = await freePorts(1)
+  const udp = await freePort()
   await field.fill(String(udp))
   await page.getByRole('button', { name: 'Save' }).click()
   await expect(page.getByText('Saved')).toBeVisible()

@@ -1,55 +1,52 @@
-// Finds loopback ports that are currently free for both TCP and UDP.
+// Reserves loopback ports, for both TCP and UDP, that a test passes to the programs that it starts.
 
+import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { type AddressInfo, createServer } from 'node:net'
+import { createServer } from 'node:net'
 
 const HOST = '127.0.0.1'
+/**
+ * The ports are below the ephemeral range, so the kernel assigns none of them to another socket before a slow
+ * program binds it, or while that program restarts. They are above 10080, which `fetch` and browsers refuse.
+ */
+const [FIRST_PORT, LAST_PORT] = [11_000, 19_999]
+/** A process reserves port P by keeping UDP port P + 10,000 bound. Test files run in parallel processes. */
+const RESERVATION_OFFSET = 10_000
 
-/** Binds all `ports` at once and releases them. Port 0 means any port. Returns undefined if one is in use. */
-async function tryPorts(ports: readonly number[]): Promise<number[] | undefined> {
-  await using bound = new AsyncDisposableStack()
-  const found: number[] = []
+/** Reserves `ports` until this process ends. Returns false if one of them is reserved or in use. */
+async function reserve(ports: readonly number[]): Promise<boolean> {
+  await using reservations = new AsyncDisposableStack()
+  await using probes = new AsyncDisposableStack()
   try {
-    for (const wanted of ports) {
-      const server = createServer().listen(wanted, HOST)
+    for (const port of ports) {
+      const reservation = reservations.use(createSocket('udp4')).unref()
+      await once(reservation.bind(port + RESERVATION_OFFSET, HOST), 'listening')
+      await once(probes.use(createSocket('udp4')).bind(port, HOST), 'listening')
+      const server = createServer().listen(port, HOST)
       await once(server, 'listening')
-      const { port } = bound.use(server).address() as AddressInfo
-      await once(bound.use(createSocket('udp4')).bind(port, HOST), 'listening')
-      found.push(port)
+      probes.use(server)
     }
-    return found
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EADDRINUSE') throw error
-    return undefined
+    return false
   }
+  // Empties the stack, so that the sockets stay open.
+  reservations.move()
+  return true
 }
+
+/** Returns a port P, and reserves P plus each offset. */
+async function freePortWithOffsets(offsets: readonly number[]): Promise<number> {
+  const port = randomInt(FIRST_PORT, LAST_PORT + 1 - Math.max(...offsets))
+  return (await reserve(offsets.map((offset) => port + offset))) ? port : freePortWithOffsets(offsets)
+}
+
+export const freePort = (): Promise<number> => freePortWithOffsets([0])
 
 /** Returns `count` different ports. */
-export const freePorts = async (count: number): Promise<number[]> =>
-  (await tryPorts(Array(count).fill(0))) ?? freePorts(count)
-
-export const freePort = async (): Promise<number> => (await freePorts(1))[0]!
+export const freePorts = (count: number): Promise<number[]> =>
+  Promise.all(Array.from({ length: count }, freePort))
 
 /** Returns a port P for which P + 10 and P + 20 are also free, as `skep start --replicas 3` needs. */
-export async function freePortSeries(): Promise<number> {
-  const port = 20_000 + Math.floor(Math.random() * 10_000)
-  return (await tryPorts([port, port + 10, port + 20]))?.[0] ?? freePortSeries()
-}
-
-const returnedPorts = new Set<number>()
-
-/**
- * Returns `count` ports that this process has not returned before. They are below the ephemeral range, so no
- * outgoing connection takes one before a slow process binds it, or while that process restarts.
- */
-export async function freeFixedPorts(count: number): Promise<number[]> {
-  const ports: number[] = []
-  while (ports.length < count) {
-    const port = 10_000 + Math.floor(Math.random() * 10_000)
-    if (returnedPorts.has(port)) continue
-    returnedPorts.add(port)
-    if ((await tryPorts([port])) !== undefined) ports.push(port)
-  }
-  return ports
-}
+export const freePortSeries = (): Promise<number> => freePortWithOffsets([0, 10, 20])

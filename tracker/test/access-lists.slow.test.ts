@@ -16,7 +16,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { freePorts } from '@skep/testing/harness/ports.ts'
+import { freePort } from '@skep/testing/harness/ports.ts'
 import {
   announcePath,
   createTempDir,
@@ -37,7 +37,7 @@ const NEEDS_FUSE =
 test('a deny list applies from the very first response', async (t) => {
   const path = join(createTempDir(t), 'deny.txt')
   writeFileSync(path, `${INFO_HASH_HEX}\n`)
-  const [port] = (await freePorts(1)) as [number]
+  const port = await freePort()
   const args = [
     'tracker',
     ...LOCAL_FLAGS_WITH_JSON_LOGS,

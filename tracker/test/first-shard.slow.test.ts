@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { freeFixedPorts } from '@skep/testing/harness/ports.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
 import { announcePath, createTempDir, startServingTracker } from './process.case.ts'
 
 test('a single tracker becomes shard 0 with the options that skep ctl shards add names', async (t) => {
-  const [dir, [port0, port1]] = [createTempDir(t), await freeFixedPorts(2)]
+  const [dir, [port0, port1]] = [createTempDir(t), await freePorts(2)]
   const single = await startServingTracker(t, join(dir, 'a'))
   await single.get(announcePath(7001))
   const { err } = await single.ctl('shards', 'add', '1')

@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
-import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
+import { freePort, freePortSeries } from '@skep/testing/harness/ports.ts'
 import {
   createTempDir,
   httpGet,
@@ -74,7 +74,7 @@ test(
   NEEDS_DEV_FULL,
   async (t) => {
     const full = openSync('/dev/full', 'w')
-    const [port] = (await freePorts(1)) as [number]
+    const port = await freePort()
     const args = [
       'tracker',
       ...LOCAL_FLAGS_WITH_JSON_LOGS,
@@ -136,7 +136,7 @@ test('SIGUSR1 does not open the debugger in the operator or a client command', P
   }
   writeFileSync(kubeconfig, JSON.stringify({ ...cluster, ...user, 'current-context': 'x' }))
   const environment = bareEnvironment({ KUBECONFIG: kubeconfig })
-  const [metrics] = (await freePorts(1)) as [number]
+  const metrics = await freePort()
   const args = ['operator', '--leader-elect=off', `--metrics-port=${metrics}`]
   const operator = spawnSkep(t, args, { env: environment })
   await operator.waitForLog(/^started/)

@@ -7,7 +7,7 @@ import { connect } from 'node:net'
 import { cpus, homedir } from 'node:os'
 import { join } from 'node:path'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
-import { freeFixedPorts } from '@skep/testing/harness/ports.ts'
+import { freePort } from '@skep/testing/harness/ports.ts'
 import {
   type Flags,
   hasProgram,
@@ -118,7 +118,7 @@ export const serversFor = (bench: Bench, protocols: readonly Protocol[], flags?:
 
 /** Starts a server on the first cores, and moves this process to the last core. */
 export async function startServer(bench: Bench, server: Server, traffic: Traffic): Promise<RunningServer> {
-  const [port] = (await freeFixedPorts(1)) as [number]
+  const port = await freePort()
   const setup = { ...traffic, port, folder: bench.newFolder(server.name) }
   const command = ['taskset', '-c', `0-${(server.cores ?? 1) - 1}`, ...(await server.command(setup))]
   const program = startProgram(command, {

@@ -13,7 +13,7 @@ import {
   waitForTorrent as untilRow,
 } from '@skep/agent/test/running-agent.case.ts'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
-import { freePorts } from '@skep/testing/harness/ports.ts'
+import { freePort } from '@skep/testing/harness/ports.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 
 const HOST = '127.0.0.1'
@@ -46,7 +46,7 @@ async function startLibtorrent(
 test('libtorrent finds a seeding agent through the DHT, bootstrapping from a second agent', {
   skip,
 }, async (t) => {
-  const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), (await freePorts(1))[0]]
+  const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), await freePort()]
   const bootstrapNode = await startTestAgent(await makeTempDir(t), { dht: 'on', dhtBootstrap: [`${HOST}:1`] })
   const seeder = await startTestAgent(here, { dht: 'on', dhtBootstrap: [bootstrapNode.peer] })
   const data = randomBytes(CONTENT_BYTES)
@@ -60,7 +60,7 @@ test('libtorrent finds a seeding agent through the DHT, bootstrapping from a sec
 test('an agent finds a seeding libtorrent through the DHT, bootstrapping from libtorrent', {
   skip,
 }, async (t) => {
-  const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), (await freePorts(1))[0]]
+  const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), await freePort()]
   const data = randomBytes(CONTENT_BYTES)
   // This agent only creates the torrent. It stops before libtorrent starts seeding.
   const creator = await startTestAgent(here)
@@ -81,7 +81,7 @@ test('an agent finds a seeding libtorrent through the DHT, bootstrapping from li
 })
 
 test('two read-only agents meet at libtorrent 2.1.1, their only bootstrap node', { skip }, async (t) => {
-  const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), (await freePorts(1))[0]]
+  const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), await freePort()]
   await Libtorrent.install()
   const listen = `${HOST}:${port}`
   const node = new Libtorrent(

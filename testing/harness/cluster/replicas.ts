@@ -5,7 +5,7 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { dropTrafficTo, type Host, loopback } from '../network.ts'
-import { freeFixedPorts } from '../ports.ts'
+import { freePort } from '../ports.ts'
 import type { Flags, Program } from '../processes.ts'
 import { toFlags } from '../processes.ts'
 import { THIS_TREE, type Tree } from '../release.ts'
@@ -140,8 +140,7 @@ export class Replicas {
     const replicas = Object.assign(new Replicas(folder, [], true, []), options)
     for (let i = 0; i < count; i++) {
       const ports = { ...DEFAULT_PORTS }
-      for (const name of Object.keys(ports) as (keyof typeof ports)[])
-        ports[name] = (await freeFixedPorts(1))[0]!
+      for (const name of Object.keys(ports) as (keyof typeof ports)[]) ports[name] = await freePort()
       const flags = {
         'health-port': 0,
         'proxied-udp-port': shardPrefix === '' ? 0 : ports.proxiedUdpPort,

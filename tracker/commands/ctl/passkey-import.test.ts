@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { freePorts } from '@skep/testing/harness/ports.ts'
+import { freePort } from '@skep/testing/harness/ports.ts'
 import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
 import { Authenticator } from '../../announce/auth/authenticator.ts'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
@@ -59,7 +59,7 @@ test('imported passkeys are valid, are never stored or logged in plain text, and
 
 test('uses a replica from --fallback if the selected one is down, without a data directory', async (t) => {
   const { port } = await setUp(t)
-  const [closedPort] = await freePorts(1)
+  const closedPort = await freePort()
   let text = ''
   const write = (more: string): void => {
     text += more

@@ -5,7 +5,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ShardedCluster, ShardList, SlotMove } from '@skep/testing/harness/cluster/sharded.ts'
 import { loopback } from '@skep/testing/harness/network.ts'
-import { freePorts } from '@skep/testing/harness/ports.ts'
+import { freePort } from '@skep/testing/harness/ports.ts'
 import { type Program, runProgram, startProgram } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -48,7 +48,7 @@ export async function downloadDuringMigration(
       content: side,
       home: `${side}-home`,
     }
-    const [port] = await freePorts(1)
+    const port = await freePort()
     mkdirSync(side, { recursive: true })
     programs.push(startProgram(client.command({ ...task, port: port!, seeding }), { log: `${side}.log` }))
   }
