@@ -93,6 +93,24 @@ test('a client that disconnects cancels its `publish`, unless it can ask again w
   }
 })
 
+test('a second `publish` to the same name is rejected before it downloads', async (t) => {
+  const origin = await startOrigin(t)
+  const { client } = await startTestAgent(await makeTempDir(t))
+  const { promise: started, resolve } = Promise.withResolvers<ServerResponse>()
+  origin.intercept = (request, response) => {
+    if (!isProbe(request)) resolve(response)
+    return !isProbe(request)
+  }
+  const command = { command: 'publish', path: origin.serve('/file', BYTES) } as const
+  const first = client.request(command)
+  const response = await started
+  origin.intercept = () => false
+  await assert.rejects(client.request(command), /file: another publish command is downloading to it/)
+  response.writeHead(404).end()
+  await assert.rejects(first, /404/)
+  await client.request(command)
+})
+
 test('a `publish` that is canceled while it waits for the origin rejects with the reason', async (t) => {
   const [origin, aborter, reason] = [await startOrigin(t), new AbortController(), new Error('canceled')]
   origin.intercept = (_, response) => !!response.writeHead(503).end()

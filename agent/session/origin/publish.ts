@@ -16,6 +16,9 @@ import { type FetchOptions, OriginFetch } from './fetch.ts'
 
 type PublishCommand = Extract<Command, { command: 'publish' }>
 
+/** The paths that commands in this process are downloading to. */
+const pathsInUse = new Set<string>()
+
 /** Returns the source of a command, its default name, and the URL that the user has named for it. */
 function sourceOf(command: PublishCommand): { source: HttpSource; name: string; namedUrl: string } {
   const { path, sha256, endpoint = PUBLIC_HUB } = command
@@ -61,13 +64,15 @@ export async function downloadForPublishing(
   if (!isValidDatasetPath(name) || name.includes('/'))
     throw new CommandError('malformed', `${JSON.stringify(name)} is not a file name; set one with --name`)
   const path = join(folder, name)
+  const conflict = (reason: string) =>
+    new CommandError('impossible', `cannot download to ${path}: ${reason}, or choose another --name`)
   const assertPathIsFree = async (): Promise<void> => {
-    if (await exists(path))
-      throw new CommandError(
-        'impossible',
-        `cannot download to ${path}: it already exists; publish that path, or choose another --name`,
-      )
+    if (await exists(path)) throw conflict('it already exists; publish that path')
   }
+  if (pathsInUse.has(path)) throw conflict('another publish command is downloading to it; wait for that')
+  pathsInUse.add(path)
+  using cleanup = new DisposableStack()
+  cleanup.defer(() => pathsInUse.delete(path))
   await assertPathIsFree()
   const isDirectory = source.kind === 'repository'
   const temporary = await mkdtemp(join(folder, '.skep-download-'))
