@@ -318,7 +318,7 @@ test('a full disk is reported for its node, which completes when there is space 
   }
 })
 
-test('a Hub repository shows its commit, and a failed attempt keeps its files', async (t) => {
+test('a Hub repository shows its commit and unused patterns, and a failed attempt keeps its files', async (t) => {
   const hub = await Origin.start()
   t.after(() => hub.close())
   const files = {
@@ -336,7 +336,8 @@ test('a Hub repository shows its commit, and a failed attempt keeps its files', 
     return true
   }
   cluster.putSecret('hub', { HF_TOKEN: 'hf_token' })
-  const source = { repository: 'hf://acme/model', endpoint, exclude: ['*.md'], credentialsSecretName: 'hub' }
+  const exclude = ['*.md', '*.typo']
+  const source = { repository: 'hf://acme/model', endpoint, exclude, credentialsSecretName: 'hub' }
   cluster.putTorrent('hub', { source })
   await reconcileUntil('half is fetched', () => cluster.getTorrent('hub')!.status?.progress === '50%')
   hub.intercept = serveHub
@@ -344,6 +345,7 @@ test('a Hub repository shows its commit, and a failed attempt keeps its files', 
   await waitForReason('hub', 'OriginUnreachable')
   const status = await waitForReason('hub', 'Distributed')
   assert.deepEqual([status.commit, status.originBytes], [HUB_COMMIT, (2 << 20) + 2])
+  assert.deepEqual(status.unusedPatterns, ['*.typo'])
   assertFiles(agents.keys(), 'hub/current', files)
   await deleteTorrent('hub')
 })

@@ -303,7 +303,7 @@ export class Dataset {
     signal.throwIfAborted()
     await this.files.createDirectories()
     const update = (change: Partial<DatasetFetchRow>): void => void (fetch.row = { ...fetch.row, ...change })
-    const { commit, checkReusedFiles, ...fetched } = await fetchSource(source, path, {
+    const { commit, unusedPatterns, checkReusedFiles, ...fetched } = await fetchSource(source, path, {
       session,
       versions: this.completeVersions,
       originFetch: (this.originFetch ??= new OriginFetch(path)),
@@ -338,7 +338,7 @@ export class Dataset {
         )
         await this.versionOf(infoHash)?.startOrStopAsConfigured()
       }
-      update({ infoHash, commit })
+      update({ infoHash, commit, unusedPatterns })
     })
   }
 }

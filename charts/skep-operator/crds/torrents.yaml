@@ -233,6 +233,12 @@ spec:
                 commit:
                   description: The commit of the Hub repository that infoHash was published from.
                   type: string
+                unusedPatterns:
+                  description: The include and exclude patterns that matched no file of the repository for that version.
+                  type: array
+                  items:
+                    type: string
+                  x-kubernetes-list-type: atomic
                 sizeBytes:
                   description: Size of the files.
                   type: integer

@@ -116,6 +116,8 @@ export type DatasetFetchRow = {
   /** The version that the fetch published, and its commit if the source is a Git repository. */
   readonly infoHash: string | null
   readonly commit?: string | undefined
+  /** The patterns that match no file of the repository. */
+  readonly unusedPatterns?: readonly string[] | undefined
   readonly failure: DatasetFailure | null
 }
 

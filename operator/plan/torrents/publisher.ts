@@ -37,7 +37,7 @@ type Publisher = NonNullable<TorrentStatus['publisher']>
 
 /** The status fields that describe the published version and the running fetch. */
 export type Publication = {
-  readonly [K in 'infoHash' | 'commit' | 'revision' | 'publisher' | 'unavailableSince']:
+  readonly [K in 'infoHash' | 'commit' | 'unusedPatterns' | 'revision' | 'publisher' | 'unavailableSince']:
     | TorrentStatus[K]
     | undefined
 } & { readonly originBytes: number }
@@ -60,13 +60,14 @@ export function planPublication(
   nowMs: number,
   mayStartFetch: boolean,
 ): Publication {
-  const { infoHash, commit, revision, publisher, originBytes = 0, unavailableSince } = torrent.status ?? {}
+  const { infoHash, revision, publisher, originBytes = 0, unavailableSince, ...status } = torrent.status ?? {}
   const desiredRevision = revisionOf(torrent.spec)
   const candidates = agents.filter(
     ({ isSelected, unavailableReason, row }) =>
       isSelected && unavailableReason === null && row?.state !== 'removing',
   )
-  const idle = { infoHash, commit, revision, originBytes, publisher: undefined, unavailableSince: undefined }
+  const published = { infoHash, revision, commit: status.commit, unusedPatterns: status.unusedPatterns }
+  const idle = { ...published, originBytes, publisher: undefined, unavailableSince: undefined }
   const isPublished = revision === desiredRevision
   if (isPublished && agents.some((agent) => hasCompleteCopy(agent, infoHash))) return idle
   let next: Publication = idle
@@ -124,6 +125,7 @@ function followFetch(
     originBytes = 0,
     infoHash = null,
     commit,
+    unusedPatterns: unused = [],
     failure = null,
   } = fetchOf(torrent, publisher, agents) ?? {}
   const next = {
@@ -131,8 +133,10 @@ function followFetch(
     unavailableSince: undefined,
     originBytes: before.originBytes + Math.max(0, originBytes - publisher.originBytes),
   }
-  if (infoHash !== null)
-    return { ...next, infoHash, commit, revision: publisher.revision, publisher: undefined }
+  if (infoHash !== null) {
+    const unusedPatterns = unused.length > 0 ? [...unused] : undefined
+    return { ...next, infoHash, commit, unusedPatterns, revision: publisher.revision, publisher: undefined }
+  }
   if (failure === null) return { ...next, publisher: { ...publisher, originBytes } }
   const delayMs =
     failure.reason === 'DigestMismatch'
