@@ -19,7 +19,7 @@ import {
   datasetSpecFields,
   MAX_DATASETS,
 } from '@skep/wire/agent/datasets.ts'
-import { patternsSchema } from '@skep/wire/agent/origin.ts'
+import { unusedPatternsSchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
 import { WebSocket } from 'ws'
 
@@ -52,7 +52,7 @@ const datasetListSchema = v.object({
             waitingAfter: v.optional(v.nullable(v.string()), null),
             infoHash: v.nullable(infoHashSchema),
             commit: v.optional(v.pipe(v.string(), v.maxLength(64))),
-            unusedPatterns: patternsSchema,
+            unusedPatterns: unusedPatternsSchema,
             failure: failureSchema,
           }),
         ),

@@ -336,8 +336,10 @@ test('a Hub repository shows its commit and unused patterns, and a failed attemp
     return true
   }
   cluster.putSecret('hub', { HF_TOKEN: 'hf_token' })
-  const exclude = ['*.md', '*.typo']
-  const source = { repository: 'hf://acme/model', endpoint, exclude, credentialsSecretName: 'hub' }
+  // Together, they are more than one list may have.
+  const typos = Array.from({ length: 101 }, (_, i) => `typo-${i}`)
+  const patterns = { include: ['*', ...typos.slice(0, 50)], exclude: ['*.md', ...typos.slice(50)] }
+  const source = { repository: 'hf://acme/model', endpoint, ...patterns, credentialsSecretName: 'hub' }
   cluster.putTorrent('hub', { source })
   await reconcileUntil('half is fetched', () => cluster.getTorrent('hub')!.status?.progress === '50%')
   hub.intercept = serveHub
@@ -345,7 +347,7 @@ test('a Hub repository shows its commit and unused patterns, and a failed attemp
   await waitForReason('hub', 'OriginUnreachable')
   const status = await waitForReason('hub', 'Distributed')
   assert.deepEqual([status.commit, status.originBytes], [HUB_COMMIT, (2 << 20) + 2])
-  assert.deepEqual(status.unusedPatterns, ['*.typo'])
+  assert.deepEqual(status.unusedPatterns, typos)
   assertFiles(agents.keys(), 'hub/current', files)
   await deleteTorrent('hub')
 })
