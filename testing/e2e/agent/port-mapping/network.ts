@@ -52,6 +52,12 @@ export async function listForwardingRules({ router }: HomeNetwork): Promise<stri
   return out.match(/dnat .*/g) ?? []
 }
 
+/**
+ * Each UDP probe has its own source port. The router's connection tracking would send a probe with the ports
+ * of an earlier one to the target of that probe's mapping, even if the mapping is deleted.
+ */
+let lastProbePort = 2000
+
 /** Connects to a TCP port of the router from the Internet, and sends a DHT ping to a UDP port. */
 export async function probeFromInternet(
   { internet }: HomeNetwork,
@@ -59,9 +65,11 @@ export async function probeFromInternet(
   udpPort: number,
 ): Promise<void> {
   const ping = 'd1:ad2:id20:abcdefghij0123456789e1:q4:ping1:t2:aa1:y1:qe'
-  const script = `exec 3<>/dev/tcp/${EXTERNAL_ADDRESS}/${tcpPort} 4<>/dev/udp/${EXTERNAL_ADDRESS}/${udpPort}
-    printf ${ping} >&4 && head -c 1 <&4`
-  const { out, err } = await runProgram([...internet, 'bash', '-ec', script], { timeoutMs: 20_000 })
+  const script = `net.connect(${tcpPort}, '${EXTERNAL_ADDRESS}', () => dgram
+    .createSocket('udp4', (response) => process.stdout.write(response.subarray(0, 1), () => process.exit()))
+    .bind(${++lastProbePort})
+    .send('${ping}', ${udpPort}, '${EXTERNAL_ADDRESS}'))`
+  const { out, err } = await runProgram([...internet, process.execPath, '-e', script], { timeoutMs: 20_000 })
   if (out !== 'd') throw new Error(`cannot reach TCP port ${tcpPort} and UDP port ${udpPort}: ${err}`)
 }
 
