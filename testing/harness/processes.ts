@@ -190,6 +190,8 @@ export function runProgram(
   child.stdin!.end(input)
   return withTimeout(command.join(' '), timeoutMs, ended).catch(async (error: Error) => {
     child.kill('SIGKILL')
+    // A child of the program can keep the pipes open.
+    for (const pipe of child.stdio) pipe?.destroy()
     const result = await ended
     return { ...result, err: result.err + error.message }
   })
