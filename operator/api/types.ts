@@ -308,7 +308,7 @@ const TORRENT_STATUS_SCHEMA = v.object({
   commit: optionalField(STRING_SCHEMA, 'The commit of the Hub repository that infoHash was published from.'),
   unusedPatterns: optionalField(
     v.array(STRING_SCHEMA),
-    'The include and exclude patterns that matched no file of the repository for that version.',
+    'The first 10 include and exclude patterns that matched no file of the repository for that version.',
   ),
   sizeBytes: optionalField(INT64_SCHEMA, 'Size of the files.'),
   desiredNodes: optionalField(INT64_SCHEMA, 'Number of agents on selected nodes.'),

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandInput } from '@skep/wire/agent/control.ts'
-import { infoHashSchema, nonNegativeIntegerSchema } from '@skep/wire/agent/control-fields.ts'
+import { infoHashSchema, nonNegativeIntegerSchema, textSchema } from '@skep/wire/agent/control-fields.ts'
 import {
   CLOSE,
   CONTROL_PATH,
@@ -18,8 +18,8 @@ import {
   type DatasetRow,
   datasetSpecFields,
   MAX_DATASETS,
+  MAX_UNUSED_PATTERNS,
 } from '@skep/wire/agent/datasets.ts'
-import { unusedPatternsSchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
 import { WebSocket } from 'ws'
 
@@ -52,7 +52,7 @@ const datasetListSchema = v.object({
             waitingAfter: v.optional(v.nullable(v.string()), null),
             infoHash: v.nullable(infoHashSchema),
             commit: v.optional(v.pipe(v.string(), v.maxLength(64))),
-            unusedPatterns: unusedPatternsSchema,
+            unusedPatterns: v.optional(v.pipe(v.array(textSchema), v.maxLength(MAX_UNUSED_PATTERNS))),
             failure: failureSchema,
           }),
         ),

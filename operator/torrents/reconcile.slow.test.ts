@@ -347,7 +347,7 @@ test('a Hub repository shows its commit and unused patterns, and a failed attemp
   await waitForReason('hub', 'OriginUnreachable')
   const status = await waitForReason('hub', 'Distributed')
   assert.deepEqual([status.commit, status.originBytes], [HUB_COMMIT, (2 << 20) + 2])
-  assert.deepEqual(status.unusedPatterns, typos)
+  assert.deepEqual(status.unusedPatterns, typos.slice(0, 10))
   assertFiles(agents.keys(), 'hub/current', files)
   await deleteTorrent('hub')
 })

@@ -3,12 +3,13 @@
 
 import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
-import type {
-  DatasetFailure,
-  DatasetFetchRow,
-  DatasetRow,
-  DatasetSource,
-  DatasetSpec,
+import {
+  type DatasetFailure,
+  type DatasetFetchRow,
+  type DatasetRow,
+  type DatasetSource,
+  type DatasetSpec,
+  MAX_UNUSED_PATTERNS,
 } from '@skep/wire/agent/datasets.ts'
 import { INTERNAL_ORIGIN_HINT } from '../../discovery/dataset-access.ts'
 import { awaitFileClock } from '../../storage/fs/file-state.ts'
@@ -338,7 +339,7 @@ export class Dataset {
         )
         await this.versionOf(infoHash)?.startOrStopAsConfigured()
       }
-      update({ infoHash, commit, unusedPatterns })
+      update({ infoHash, commit, unusedPatterns: unusedPatterns?.slice(0, MAX_UNUSED_PATTERNS) })
     })
   }
 }

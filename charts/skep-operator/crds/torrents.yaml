@@ -234,7 +234,8 @@ spec:
                   description: The commit of the Hub repository that infoHash was published from.
                   type: string
                 unusedPatterns:
-                  description: The include and exclude patterns that matched no file of the repository for that version.
+                  description: The first 10 include and exclude patterns that matched no file of the repository for that
+                    version.
                   type: array
                   items:
                     type: string

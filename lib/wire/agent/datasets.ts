@@ -10,6 +10,8 @@ import { originOptionsSchema, repositorySchema } from './origin.ts'
 export const MAX_URLS_PER_SOURCE = 1000
 /** The limit per agent. */
 export const MAX_DATASETS = 1000
+/** A fetch reports at most this many unused patterns, because all datasets of an agent share one message. */
+export const MAX_UNUSED_PATTERNS = 10
 export const MAX_KEPT_VERSIONS = 10
 const MAX_CLUSTER_PEERS = 20_000
 
@@ -116,7 +118,7 @@ export type DatasetFetchRow = {
   /** The version that the fetch published, and its commit if the source is a Git repository. */
   readonly infoHash: string | null
   readonly commit?: string | undefined
-  /** The patterns that match no file of the repository. */
+  /** The first patterns that match no file of the repository. */
   readonly unusedPatterns?: readonly string[] | undefined
   readonly failure: DatasetFailure | null
 }

@@ -23,8 +23,6 @@ export const endpointSchema = v.pipe(
   v.regex(/^https?:\/\/[^\s?#@]+$/, 'an endpoint must be an HTTP(S) URL without credentials or a query'),
 )
 const patternsSchema = v.optional(v.pipe(v.array(textSchema), v.maxLength(MAX_PATTERNS)))
-/** The patterns of `include` and `exclude` that match no file. */
-export const unusedPatternsSchema = v.optional(v.pipe(v.array(textSchema), v.maxLength(2 * MAX_PATTERNS)))
 
 /** How to reach an origin, and which of its files to take. The agent keeps these fields in memory only. */
 export const originOptionsSchema = v.strictObject({

@@ -50,7 +50,7 @@ export async function downloadDuringMigration(
     }
     const port = await freePort()
     mkdirSync(side, { recursive: true })
-    programs.push(startProgram(client.command({ ...task, port: port!, seeding }), { log: `${side}.log` }))
+    programs.push(startProgram(client.command({ ...task, port, seeding }), { log: `${side}.log` }))
   }
   try {
     // The plan shows which slots will move. It is canceled until the seeders have announced.
