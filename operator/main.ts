@@ -4,7 +4,6 @@
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { hostname } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -12,6 +11,7 @@ import { reportError } from '@skep/runtime/errors.ts'
 import { FAILURE, OK, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { startProbeServer } from '@skep/runtime/probe-server.ts'
+import { skepVersion } from '@skep/runtime/version.ts'
 import { isWriteConflict, type WatchedKind } from './api/clients.ts'
 import { type OperatorConfig, parseOperatorOptions } from './config.ts'
 import { createAccessListClient } from './controller/access-lists.ts'
@@ -159,7 +159,7 @@ function createOperator(config: OperatorConfig, kube: KubeClient, log: Logger) {
     generateNetworkKey: () => randomBytes(32).toString('hex'),
     issueCertificate,
     defaultImageRepository: config.imageRepository,
-    operatorVersion: JSON.parse(readFileSync(new URL('../package.json', import.meta.url), 'utf8')).version,
+    operatorVersion: skepVersion(),
     clusterStates: new Map(),
     identity,
     sharedAgentsNamespace: config.agentsNamespace || kube.ownNamespace,

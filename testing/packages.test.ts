@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { importsOf, projectFiles, ROOT } from './project-files.ts'
 
 /** Source files that ship. `UNSHIPPED_FILE_PATTERN` excludes tests, simulators and benchmarks among them. */
-const SHIPPED_FILE_GLOBS = ['{skep,main}.ts', 'pwa/files.ts', '{agent,lib,operator,tracker}/**/*.ts']
+const SHIPPED_FILE_GLOBS = ['{skep,index}.ts', 'pwa/files.ts', '{agent,cli,lib,operator,tracker}/**/*.ts']
 const UNSHIPPED_FILE_PATTERN =
   /\.(test|case)\.ts$|\/(sim|bench|testdata|node_modules)\/|bench\.ts$|^operator\/sim/
 

@@ -62,6 +62,8 @@ const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]
     /^(agent|load|operator|tracker)\//.test(to) &&
     workspaceOf(to) !== workspaceOf(from) &&
     !/^(load\/bench|load\/k6\/runner|pwa\/e2e)\//.test(from),
+  'only the entry points import cli/': ({ from, to }) =>
+    to.startsWith('cli/') && !from.startsWith('cli/') && from !== 'skep.ts',
   'pure code imports only pure code': ({ from, to }) =>
     PURE_MODULE_PATTERN.test(from) && !PURE_MODULE_PATTERN.test(to),
   'replication does not import the swarm table': ({ from, to }) =>

@@ -1,4 +1,4 @@
-// Bundles main.ts and everything that it imports into a few JavaScript files, for
+// Bundles cli/main.ts and everything that it imports into a few JavaScript files, for
 // lib/runtime/startup/bundle-cache.ts. Names are kept, so that stack traces stay readable. The script in `new
 // Worker(new URL(...))` is bundled too. Elsewhere, `import.meta.url` and `import.meta.dirname` still refer to
 // the source file. release/bundle.ts extends this to a bundle that needs no sources.
@@ -82,7 +82,7 @@ async function writeCachedBundle(root: string, output: string): Promise<Record<s
     },
   }
   const bundle = await rolldown({
-    input: join(root, 'main.ts'),
+    input: join(root, 'cli/main.ts'),
     cwd: root,
     platform: 'node',
     // The Kubernetes client is large, and only the operator needs it.

@@ -21,9 +21,10 @@ import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { catchSignals, ForcedExitError } from '@skep/runtime/signals.ts'
 import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
+import { skepVersion } from '@skep/runtime/version.ts'
 import { SUBCOMMANDS } from '../commands/commands.ts'
 import { formatPairingInstructions } from '../commands/pair.ts'
-import { DataDirInUseError, openAgent, readPackageVersion } from '../startup/agent.ts'
+import { DataDirInUseError, openAgent } from '../startup/agent.ts'
 import {
   AGENT_OPTION_TABLE,
   colocatedAnnounceUrls,
@@ -70,7 +71,7 @@ export async function runAgent(args: string[]): Promise<number> {
     const { stop, issuePairingOffer, ...endpoints } = await openAgent({
       config,
       isOptionAtDefault,
-      version: readPackageVersion(),
+      version: skepVersion(),
       log,
       trackerApiUrls: colocatedTrackerApiUrls(process.env),
       colocatedCluster: colocatedClusterFromEnv(process.env),

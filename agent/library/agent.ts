@@ -6,18 +6,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { openLogger } from '@skep/runtime/log.ts'
 import { resolveOptions } from '@skep/runtime/options/flags.ts'
+import { skepVersion } from '@skep/runtime/version.ts'
 import type { PublishReport } from '@skep/wire/agent/control.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
 import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
 import { publishPath } from '../session/publish.ts'
 import type { Session } from '../session/session.ts'
 import { CommandError } from '../session/state/command-error.ts'
-import {
-  openSession,
-  readPackageVersion,
-  runShutdownCleanups,
-  type StartupContext,
-} from '../startup/agent.ts'
+import { openSession, runShutdownCleanups, type StartupContext } from '../startup/agent.ts'
 import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { withOwnAddresses } from './link.ts'
@@ -89,7 +85,7 @@ export class Agent implements AsyncDisposable {
       // Without a download directory, each torrent may write only below its own directory.
       config: { ...config, dataDir, downloadDir: dataDir },
       isOptionAtDefault: () => false,
-      version: readPackageVersion(),
+      version: skepVersion(),
       log: openLogger({ level: 'silent', format: 'json', name: '' }),
       shutdownCleanups:
         dataDir === options.dataDir ? [] : [() => rm(dataDir, { recursive: true, force: true })],

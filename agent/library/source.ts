@@ -1,13 +1,13 @@
 // Reads the source of a torrent that a program or a command line names.
 
 import { readFile, stat } from 'node:fs/promises'
+import { skepVersion } from '@skep/runtime/version.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { isLink } from '@skep/wire/bittorrent/source-list.ts'
 import { BoundInterface } from '../network/bound-interface.ts'
 import { Network } from '../network/network.ts'
 import { parseMagnetLink, readTorrent, resolveTorrentSource, type TorrentSource } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
-import { readPackageVersion } from '../startup/agent.ts'
 import type { AgentConfig } from '../startup/options.ts'
 
 /**
@@ -25,7 +25,7 @@ export async function loadSource(
     const boundInterface = bindInterface === null ? null : new BoundInterface(bindInterface)
     const context = {
       network: new Network({ boundInterface, proxyUrl: proxy }),
-      userAgent: `Skep/${readPackageVersion()}`,
+      userAgent: `Skep/${skepVersion()}`,
     }
     return await resolveTorrentSource({ kind: 'url', url: source }, context, signal).finally(() =>
       signal.throwIfAborted(),

@@ -1,7 +1,6 @@
 // Starts and stops a complete agent, from its directories to its control port. Only one agent can use a data
 // directory at a time.
 
-import { readFileSync } from 'node:fs'
 import { realpath } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
@@ -142,9 +141,6 @@ export async function openSession(
 export async function runShutdownCleanups({ shutdownCleanups }: StartupContext): Promise<void> {
   for (const end of shutdownCleanups.splice(0).reverse()) await end()
 }
-
-export const readPackageVersion = (): string =>
-  JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8')).version
 
 /** Starts the datasets in `--dataset-dir`. Returns null if that option is not set. */
 async function openDatasets(

@@ -12,7 +12,7 @@ import { ROOT } from './version.ts'
 export const BUNDLE_DIR = 'bundle'
 /** The entry points by name. Each becomes `BUNDLE_DIR`/NAME.mjs. */
 const ENTRY_POINTS = {
-  main: join(ROOT, 'main.ts'),
+  main: join(ROOT, 'cli/main.ts'),
   index: join(ROOT, 'index.ts'),
   'compile-cache': join(ROOT, 'lib/runtime/startup/compile-cache.ts'),
 }

@@ -30,15 +30,16 @@ function createCheckout(t: TestContext) {
     cpSync(join(ROOT, path), join(root, path), { recursive: true })
   mkdirSync(join(root, 'node_modules'))
   symlinkSync(join(ROOT, 'node_modules/rolldown'), join(root, 'node_modules/rolldown'), 'junction')
+  mkdirSync(join(root, 'cli'))
   writeFileSync(
-    join(root, 'main.ts'),
+    join(root, 'cli/main.ts'),
     `export async function main() {
       if (process.env.WAIT) {
         console.error('waiting')
         await process.stdin.toArray()
       }
-      const { value } = await import('./value.ts')
-      console.log(value, /skep-bundle/.test(new Error().stack!) ? 'bundle' : 'sources', import.meta.dirname)
+      const { value } = await import('../value.ts')
+      console.log(value, /skep-bundle/.test(new Error().stack!) ? 'bundle' : 'sources', import.meta.dirname.slice(0, -'/cli'.length))
     }`,
   )
   const setValue = (code: string): void =>

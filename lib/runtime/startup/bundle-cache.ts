@@ -1,4 +1,4 @@
-// Keeps a bundle of main.ts next to the compile cache, because Node.js spends over a millisecond on each of
+// Keeps a bundle of Skep next to the compile cache, because Node.js spends over a millisecond on each of
 // several hundred modules (docs/decisions/0044). A bundle is used only while every file that it was made from
 // is unchanged. Whenever there is no such bundle and none can be built, the sources run instead.
 
@@ -30,9 +30,9 @@ export function fileStamp(path: string): string {
 }
 
 /**
- * Returns the URL of an up-to-date bundle of `root`/main.ts, and builds it first if necessary. Returns null
- * if caching is off, the bundler is not installed, the cache is not writable, another process is building,
- * or the sources have an error.
+ * Returns the URL of an up-to-date bundle of `root`/cli/main.ts, and builds it first if necessary. Returns
+ * null if caching is off, the bundler is not installed, the cache is not writable, another process is
+ * building, or the sources have an error.
  */
 export function cachedBundleUrl(root: string): string | null {
   if (process.env.NODE_DISABLE_COMPILE_CACHE || process.env.NODE_V8_COVERAGE) return null

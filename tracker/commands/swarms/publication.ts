@@ -1,9 +1,9 @@
 // Builds a Publish request from a torrent's metainfo, and formats the response for display.
 
 import { randomBytes } from 'node:crypto'
-import { readFileSync } from 'node:fs'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
+import { skepVersion } from '@skep/runtime/version.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
@@ -13,10 +13,6 @@ import type {
   PublishResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
-
-const SKEP_VERSION: string = JSON.parse(
-  readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'),
-).version
 
 /**
  * Returns a Publish request. `port` is the seeding client's port, at the address that the request comes from.
@@ -31,7 +27,7 @@ export const buildPublishRequest = (
     name: sanitizePublishedName(metainfo.name),
     sizeBytes: BigInt(metainfo.sizeBytes),
     // A random peer ID suffices: when the seeding client announces, it is matched by address and port.
-    peerId: Uint8Array.from(Buffer.concat([Buffer.from(peerIdPrefix(SKEP_VERSION)), randomBytes(12)])),
+    peerId: Uint8Array.from(Buffer.concat([Buffer.from(peerIdPrefix(skepVersion())), randomBytes(12)])),
     port,
     pieceLengthBytes: metainfo.pieceLengthBytes,
     filesCount: metainfo.filesCount,

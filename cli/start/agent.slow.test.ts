@@ -7,7 +7,12 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
-import { createTempDir, httpGet, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from '../../test/process.case.ts'
+import {
+  createTempDir,
+  httpGet,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
+  spawnSkep,
+} from '@skep/tracker/test/process.case.ts'
 
 test('skep start runs an agent on a free port if the default is taken, and restarts a crashed agent with backoff', async (t) => {
   const dataDir = createTempDir(t)

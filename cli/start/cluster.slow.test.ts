@@ -13,13 +13,13 @@ import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
+import { addConfigFlags, resolveTrackerConfig } from '@skep/tracker/config/table.ts'
 import {
   createTempDir,
   ctl as ctlHere,
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
-} from '../../test/process.case.ts'
+} from '@skep/tracker/test/process.case.ts'
 import { addReplicasFlag, replicaCountOf, shardCountOf } from './cluster.ts'
 import { replicaLaunchPlans } from './cluster-plan.ts'
 

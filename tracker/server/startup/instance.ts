@@ -6,7 +6,7 @@ import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import { networkKeyPath } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import type { AnnounceListeners } from '../../server/startup/base-services.ts'
+import type { AnnounceListeners } from './base-services.ts'
 
 /** Returns the replica's entry. `announce` is missing until the replica has opened those ports. */
 export function trackerInstanceOf(

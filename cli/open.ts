@@ -1,15 +1,15 @@
 // Implements `skep open`, which signs a browser in to the web UI: the agent's if one runs, and otherwise the
-// tracker's. It is here because the tracker and the agent do not import each other.
+// tracker's.
 
-import { connectToAgent } from './agent/commands/connection-options.ts'
-import { formatPairingInstructions } from './agent/commands/pair.ts'
-import { openInBrowser } from './lib/runtime/browser.ts'
-import { ExitError, newCommand } from './lib/runtime/command.ts'
-import { OK, TEMPORARY } from './lib/runtime/exit-codes.ts'
-import { findInstance, type Instance, notRunningError } from './lib/runtime/instances.ts'
-import { PROCESS_IO } from './lib/runtime/subcommand.ts'
-import { pairingUrl } from './lib/wire/agent/pairing.ts'
-import { ctlCommand } from './tracker/commands/ctl/main.ts'
+import { connectToAgent } from '@skep/agent/commands/connection-options.ts'
+import { formatPairingInstructions } from '@skep/agent/commands/pair.ts'
+import { openInBrowser } from '@skep/runtime/browser.ts'
+import { ExitError, newCommand } from '@skep/runtime/command.ts'
+import { OK, TEMPORARY } from '@skep/runtime/exit-codes.ts'
+import { findInstance, type Instance, notRunningError } from '@skep/runtime/instances.ts'
+import { PROCESS_IO } from '@skep/runtime/subcommand.ts'
+import { ctlCommand } from '@skep/tracker/commands/ctl/main.ts'
+import { pairingUrl } from '@skep/wire/agent/pairing.ts'
 
 const TOKEN_NAME = 'skep open'
 const TOKEN_LIFETIME = '12h'

@@ -16,7 +16,7 @@ import {
   INFO_HASH_HEX,
   spawnSkep,
   startServingTracker,
-} from '../../test/process.case.ts'
+} from '@skep/tracker/test/process.case.ts'
 
 /** Runs skep until it exits. */
 const runSkepToExit = (
@@ -148,7 +148,7 @@ test('skep start prints announce URLs, and stops on Ctrl-C', async (t) => {
 })
 
 test('commands print help and version, and suggest corrections for typos', async () => {
-  const { version } = JSON.parse(readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'))
+  const { version } = JSON.parse(readFileSync(new URL('../package.json', import.meta.url), 'utf8'))
   const commands = ['start', 'ctl', 'bench', 'completion']
   const helps = await Promise.all(commands.map((command) => runSkepToExit([command, '--help'])))
   for (const [i, { code, out }] of helps.entries()) {

@@ -5,14 +5,14 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { newCommand } from '@skep/runtime/command.ts'
-import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
+import { addConfigFlags, resolveTrackerConfig } from '@skep/tracker/config/table.ts'
 import {
   announcePath,
   createTempDir,
   httpGet,
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
-} from '../../test/process.case.ts'
+} from '@skep/tracker/test/process.case.ts'
 import { clusterBanner } from './banner.ts'
 
 test('with private IPs disallowed, skep start marks its private announce URLs and warns when it rejects an announce', async (t) => {

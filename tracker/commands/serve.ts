@@ -1,120 +1,92 @@
-// Entry points of `skep tracker` and `skep start`. They read the configuration, run a replica until a signal
-// or stop request, and turn every failure into a log message and an exit code.
+// Implements `skep tracker`. It reads the configuration, runs a replica until a signal or stop request, and
+// turns every failure into a log message and an exit code.
 
-import { ExitError, newCommand } from '@skep/runtime/command.ts'
+import { type Command, ExitError, newCommand } from '@skep/runtime/command.ts'
 import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
 import { registerInstance } from '@skep/runtime/instances.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
-import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import { catchSignals, ForcedExitError, type Signals } from '@skep/runtime/signals.ts'
 import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
-import { networkKeyPath } from '../../admin/keys/network-key.ts'
-import { OverridableConfig, readOverrides } from '../../config/overrides.ts'
-import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
-import type { TrackerConfig } from '../../config/types.ts'
-import { ListenError } from '../../frontend/http/listen-error.ts'
-import { UdpOpenError } from '../../frontend/udp/start.ts'
-import { ReplicaFailed } from '../../replica-thread/handle.ts'
-import { type RunningReplica, runReplica } from '../../server/startup/replica.ts'
-import type { StandbyReplica } from '../../server/startup/standby.ts'
-import { forceExitIfFileReadHangs } from '../../threads/exit.ts'
-import { type AgentSupervisor, addAgentFlags, agentArgs, type ReplicaEndpoints, startAgent } from './agent.ts'
-import { singleReplicaBanner, skepVersion, startingMessage } from './banner.ts'
-import {
-  addReplicasFlag,
-  type ReplicaReadyMessage,
-  replicaCountOf,
-  runCluster,
-  shardCountOf,
-} from './cluster.ts'
-import { trackerInstanceOf } from './instance.ts'
+import { skepVersion } from '@skep/runtime/version.ts'
+import { OverridableConfig, readOverrides } from '../config/overrides.ts'
+import { addConfigFlags, type ResolvedTrackerConfig, resolveTrackerConfig } from '../config/table.ts'
+import type { TrackerConfig } from '../config/types.ts'
+import { ListenError } from '../frontend/http/listen-error.ts'
+import { UdpOpenError } from '../frontend/udp/start.ts'
+import { ReplicaFailed } from '../replica-thread/handle.ts'
+import { trackerInstanceOf } from '../server/startup/instance.ts'
+import { type RunningReplica, runReplica } from '../server/startup/replica.ts'
+import type { StandbyReplica } from '../server/startup/standby.ts'
+import type { Settings } from '../swarm/table/settings.ts'
+import { forceExitIfFileReadHangs } from '../threads/exit.ts'
+
+/** Describes a replica that serves. `skep tracker` sends it to a parent process with an IPC channel. */
+export type ServingReplica = Pick<Settings, 'allowPrivate' | 'passkeys'> & {
+  /** The replica's short ID (`--id`). */
+  readonly shortId: number
+  readonly hosts: readonly string[]
+  readonly udpPort: number
+  readonly httpPort: number
+  readonly controlPort: number
+}
+
+type ServeOptions = {
+  /** If true, the log is for people by default, and faults may be injected from loopback. */
+  readonly isInteractive?: boolean
+  /** Called whenever the replica has started to serve, also after standby. */
+  readonly onServing: (replica: ServingReplica, running: RunningReplica, log: Logger) => unknown
+  /** Called before the replica stops for good. */
+  readonly beforeStop?: () => Promise<void>
+}
 
 /** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
-export const trackerCommand = (args: string[]): Promise<number> =>
-  runServerCommand(
-    'skep tracker',
-    'Run one tracker replica as a service.',
-    args,
-    'auto',
-    (running, id, config, log) => {
-      const { ports, hosts } = running
-      log.info({ id, ...ports, hosts, dataDir: config.dataDir }, 'serving')
-      // Tell the parent process, `skep start --replicas`, that this replica is serving.
-      process.send?.({
-        ...endpointsOf(running),
-        shortId: id,
-        controlPort: ports.control,
-        passkeys: running.settings().passkeys,
-      } satisfies ReplicaReadyMessage)
+export async function trackerCommand(args: string[]): Promise<number> {
+  const command = addConfigFlags(newCommand('skep tracker', 'Run one tracker replica as a service.'))
+  const configured = readConfig(command, args)
+  if (configured === null) return OK
+  return await serveReplica(configured, {
+    onServing(replica, { ports, hosts }, log) {
+      log.info({ id: replica.shortId, ...ports, hosts, dataDir: configured.config.dataDir }, 'serving')
+      process.send?.(replica)
     },
-  )
+  })
+}
 
-/** Runs `skep start`, the interactive command. It prints a welcome banner followed by the log. */
-export const startCommand = (args: string[]): Promise<number> =>
-  runServerCommand(
-    'skep start',
-    'Run a tracker in this terminal. Ctrl-C stops it.',
-    args,
-    'pretty',
-    (running, id, config) => {
-      STANDARD_OUTPUT.write(singleReplicaBanner(running, id, config))
-    },
-  )
+/** Returns the configuration, or null after it was printed for `--print-config`. Throws `UsageError`. */
+export function readConfig(command: Command, args: string[]): ResolvedTrackerConfig | null {
+  const configured = resolveTrackerConfig(command.parse(args, { from: 'user' }), process.env, readOverrides)
+  if (configured.configText === null) return configured
+  process.stdout.write(configured.configText)
+  return null
+}
 
-const endpointsOf = ({ hosts, ports, settings }: RunningReplica): ReplicaEndpoints => ({
-  hosts,
-  udpPort: ports.udp,
-  httpPort: ports.http,
-  allowPrivate: settings().allowPrivate,
-})
-
-/** Called whenever the replica has started to serve, also after standby. `id` is its numeric ID (`--id`). */
-type OnServing = (running: RunningReplica, id: number, config: TrackerConfig, log: Logger) => void
-
-async function runServerCommand(
-  name: string,
-  description: string,
-  args: string[],
-  format: 'auto' | 'pretty',
-  onServing: OnServing,
+/** Runs a replica in this process until a signal, a stop request or a failure. Returns the exit code. */
+export async function serveReplica(
+  configured: ResolvedTrackerConfig,
+  options: ServeOptions,
 ): Promise<number> {
-  const parsed = addConfigFlags(newCommand(name, description))
-  if (format === 'pretty') addAgentFlags(addReplicasFlag(parsed))
-  await parsed.parseAsync(args, { from: 'user' })
-  const configured = resolveTrackerConfig(parsed, process.env, readOverrides)
-  const { config, configText } = configured
-  if (configText !== null) {
-    process.stdout.write(configText)
-    return OK
-  }
-  const replicas = format === 'pretty' ? replicaCountOf(parsed) : 1
-  const shards = format === 'pretty' ? shardCountOf(parsed) : 1
-  const agent = format === 'pretty' ? agentArgs(parsed, configured, process.env) : null
-  if (replicas * shards > 1) {
-    return await runCluster(configured, { replicas, shards }, agent)
-  }
+  const { config } = configured
+  const { isInteractive = false } = options
   process.title = `skep ${config.name}`
-  const logFormat = config.logFormat === 'auto' ? format : config.logFormat
+  const logFormat = config.logFormat === 'auto' && isInteractive ? 'pretty' : config.logFormat
   const log = openLogger({ level: config.logLevel, format: logFormat, name: config.name })
   const signals = catchSignals()
-  if (format === 'pretty') STANDARD_OUTPUT.write(startingMessage(config))
   if (signals.startupSignal.aborted) {
     log.info('stopped')
     return OK
   }
   // These affect the whole process, so the library leaves them out.
   collectGarbageAfterStartup()
-  void import('../../threads/release-memory.ts').then(
+  void import('../threads/release-memory.ts').then(
     (native) => native.startMemoryTrimming(),
     () => {},
   )
-  let localAgent: AgentSupervisor | null = null
   try {
     const { startupSignal: signal } = signals
     const running = await Promise.race([
       runReplica({
         overridableConfig: new OverridableConfig(configured),
-        allowFaultsOnLoopback: format === 'pretty',
+        allowFaultsOnLoopback: isInteractive,
         version: skepVersion(),
         log,
         signal,
@@ -129,20 +101,9 @@ async function runServerCommand(
       await Promise.race([early, running.whenServingAnnounces.then(() => !signals.startupSignal.aborted)])
     ) {
       for (const warning of running.warnings) log.warn(warning)
-      onServing(running, await running.shortId(), config, log)
-      if (agent !== null) {
-        localAgent = await startAgent(agent, [endpointsOf(running)], {
-          replicaName: config.name,
-          dataDir: config.dataDir,
-          controlPort: running.ports.control,
-          passkeys: running.settings().passkeys,
-          networkKeyFile: networkKeyPath(config.dataDir, config.networkKeyFile),
-        })
-      }
+      await options.onServing(describe(running, await running.shortId()), running, log)
     }
-    return await forceExitIfFileReadHangs(
-      await runUntilExit(running, localAgent, onServing, config, signals, log),
-    )
+    return await forceExitIfFileReadHangs(await runUntilExit(running, options, config, signals, log))
   } catch (error) {
     if (error instanceof ReplicaFailed && error.kind === 'stopped') {
       log.info('stopped')
@@ -152,14 +113,26 @@ async function runServerCommand(
   }
 }
 
+function describe({ hosts, ports, settings }: RunningReplica, shortId: number): ServingReplica {
+  const { allowPrivate, passkeys } = settings()
+  return {
+    shortId,
+    hosts,
+    udpPort: ports.udp,
+    httpPort: ports.http,
+    controlPort: ports.control,
+    allowPrivate,
+    passkeys,
+  }
+}
+
 /**
  * Runs until a signal, a stop request or a failure, including any restarts from standby. Returns the exit
  * code.
  */
 async function runUntilExit(
   running: RunningReplica,
-  localAgent: AgentSupervisor | null,
-  onServing: OnServing,
+  options: ServeOptions,
   config: TrackerConfig,
   signals: Signals,
   log: Logger,
@@ -181,18 +154,16 @@ async function runUntilExit(
     const next = await waitInStandby(await running.enterStandby(), signals, log)
     if (next instanceof Error) return logFatalAndGetExitCode(next, config, log)
     if (next !== null) {
-      void next.whenServingAnnounces.then(async () => {
-        localAgent?.updateReplica(0, endpointsOf(next))
-        onServing(next, await next.shortId().catch(() => 0), config, log)
-      })
-      return await runUntilExit(next, localAgent, onServing, config, signals, log)
+      void next.whenServingAnnounces.then(async () =>
+        options.onServing(describe(next, await next.shortId().catch(() => 0)), next, log),
+      )
+      return await runUntilExit(next, options, config, signals, log)
     }
-    await Promise.race([localAgent?.stop(), signals.second])
+    await Promise.race([options.beforeStop?.(), signals.second])
     log.info('stopped')
     return OK
   }
-  // Stop the agent first, so that the tracker still receives its `stopped` announces.
-  await Promise.race([localAgent?.stop(), signals.second])
+  await Promise.race([options.beforeStop?.(), signals.second])
   await Promise.race([running.stop({ purge: end.purge }), signals.second])
   log.info('stopped')
   // A distinct exit code tells a supervisor not to restart a removed replica.

@@ -1,12 +1,12 @@
 // The `skep` command. Loads the requested subcommand, and converts errors to messages and exit codes.
 
-import { readFileSync } from 'node:fs'
-import { type Command, newCommand, rewriteHelpCommand, UsageError } from './lib/runtime/command.ts'
-import { reportError } from './lib/runtime/errors.ts'
-import { exitCodesText, OK, USAGE } from './lib/runtime/exit-codes.ts'
-import { avoidLoadingUndici } from './lib/runtime/http/without-undici.ts'
-import { flushOutput, ignoreOutputErrors } from './lib/runtime/process-setup.ts'
-import { catchSignals } from './lib/runtime/signals.ts'
+import { type Command, newCommand, rewriteHelpCommand, UsageError } from '@skep/runtime/command.ts'
+import { reportError } from '@skep/runtime/errors.ts'
+import { exitCodesText, OK, USAGE } from '@skep/runtime/exit-codes.ts'
+import { avoidLoadingUndici } from '@skep/runtime/http/without-undici.ts'
+import { flushOutput, ignoreOutputErrors } from '@skep/runtime/process-setup.ts'
+import { catchSignals } from '@skep/runtime/signals.ts'
+import { skepVersion } from '@skep/runtime/version.ts'
 
 type Run = (args: string[]) => Promise<number>
 
@@ -16,17 +16,17 @@ const COMMANDS_BY_HEADING: Record<string, readonly (readonly [string, string, ()
     [
       'start',
       'Run a tracker and a BitTorrent client (the agent) in this terminal.',
-      async () => (await import('./tracker/commands/start/main.ts')).startCommand,
+      async () => (await import('./start/main.ts')).startCommand,
     ],
     [
       'share',
       'Print a magnet link for a file or directory, and seed it.',
-      async () => (await import('./agent/commands/share.ts')).shareCommand,
+      async () => (await import('@skep/agent/commands/share.ts')).shareCommand,
     ],
     [
       'download',
       'Download a magnet link or .torrent file.',
-      async () => (await import('./agent/commands/download.ts')).downloadCommand,
+      async () => (await import('@skep/agent/commands/download.ts')).downloadCommand,
     ],
   ],
   'Use a running Skep:': [
@@ -34,46 +34,46 @@ const COMMANDS_BY_HEADING: Record<string, readonly (readonly [string, string, ()
     [
       'agent',
       'Add and manage the torrents of a running agent, or run an agent without a tracker.',
-      async () => (await import('./agent/commands/main.ts')).agentCommand,
+      async () => (await import('@skep/agent/commands/main.ts')).agentCommand,
     ],
     [
       'swarms',
       "List, watch and register a tracker's swarms.",
-      async () => (await import('./tracker/commands/swarms/main.ts')).swarmsCommand,
+      async () => (await import('@skep/tracker/commands/swarms/main.ts')).swarmsCommand,
     ],
     [
       'ctl',
       'Inspect and administer a running tracker.',
-      async () => (await import('./tracker/commands/ctl/main.ts')).ctlCommand,
+      async () => (await import('@skep/tracker/commands/ctl/main.ts')).ctlCommand,
     ],
   ],
   'Run as a service:': [
     [
       'tracker',
       'Run one tracker replica as a service.',
-      async () => (await import('./tracker/commands/start/main.ts')).trackerCommand,
+      async () => (await import('@skep/tracker/commands/serve.ts')).trackerCommand,
     ],
     [
       'multicast',
       'Run the sidecar that serves the local network by multicast.',
-      async () => (await import('./tracker/multicast/main.ts')).multicastCommand,
+      async () => (await import('@skep/tracker/multicast/main.ts')).multicastCommand,
     ],
     [
       'operator',
       'Run tracker clusters on Kubernetes.',
-      async () => (await import('./operator/main.ts')).operatorCommand,
+      async () => (await import('@skep/operator/main.ts')).operatorCommand,
     ],
   ],
   'Tools:': [
     [
       'announce',
       'Test a tracker: announce two peers and check that each is returned to the other.',
-      async () => (await import('./tracker/commands/announce/command.ts')).announceCommand,
+      async () => (await import('@skep/tracker/commands/announce/command.ts')).announceCommand,
     ],
     [
       'discover',
       'Find trackers on the local network, by multicast.',
-      async () => (await import('./tracker/commands/discover.ts')).discoverCommand,
+      async () => (await import('@skep/tracker/commands/discover.ts')).discoverCommand,
     ],
     ['bench', 'Benchmark a tracker: skep bench udp, skep bench bridge.', async () => bench],
     ['completion', 'Print completions for bash, zsh or fish.', async () => completions],
@@ -90,8 +90,8 @@ const GROUPS = ['ctl', 'swarms', 'agent']
 
 async function bench(args: string[]): Promise<number> {
   const [what, ...rest] = args
-  if (what === 'udp') return (await import('./load/generator/command.ts')).benchUdp(rest)
-  if (what === 'bridge') return (await import('./load/k6/bridge/command.ts')).benchBridge(rest)
+  if (what === 'udp') return (await import('@skep/load/generator/command.ts')).benchUdp(rest)
+  if (what === 'bridge') return (await import('@skep/load/k6/bridge/command.ts')).benchBridge(rest)
   const command = newCommand('skep bench', 'Benchmark a tracker.').usage('udp|bridge [options]')
   const descriptions = {
     udp: 'Generate UDP load and verify the responses.',
@@ -104,24 +104,24 @@ async function bench(args: string[]): Promise<number> {
 }
 
 async function completions(args: string[]): Promise<number> {
-  const { completionCommand } = await import('./lib/runtime/options/completion.ts')
-  const { OPTION_TABLE } = await import('./tracker/config/table.ts')
-  const { ctlShellCompletions } = await import('./tracker/commands/ctl/main.ts')
-  const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
-  const { AGENT_FLAG_NAMES } = await import('./agent/startup/options.ts')
-  const { newShareCommand } = await import('./agent/commands/share.ts')
-  const { newDownloadCommand } = await import('./agent/commands/download.ts')
+  const { completionCommand, extraFlags } = await import('@skep/runtime/options/completion.ts')
+  const { OPTION_TABLE } = await import('@skep/tracker/config/table.ts')
+  const { ctlShellCompletions } = await import('@skep/tracker/commands/ctl/main.ts')
+  const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('@skep/agent/commands/commands.ts')
+  const { AGENT_FLAG_NAMES } = await import('@skep/agent/startup/options.ts')
+  const { newShareCommand } = await import('@skep/agent/commands/share.ts')
+  const { newDownloadCommand } = await import('@skep/agent/commands/download.ts')
   const flagsOf = ({ options }: Command): string[] => options.map(({ long }) => long!)
-  const { startCommandExtraFlags } = await import('./tracker/commands/start/flags.ts')
-  const { SWARMS_SHELL_COMPLETIONS } = await import('./tracker/commands/swarms/main.ts')
+  const { addStartFlags } = await import('./start/main.ts')
+  const { SWARMS_SHELL_COMPLETIONS } = await import('@skep/tracker/commands/swarms/main.ts')
   const { DISCOVER_SHELL_COMPLETIONS, MULTICAST_SHELL_COMPLETIONS } = await import(
-    './tracker/multicast/options.ts'
+    '@skep/tracker/multicast/options.ts'
   )
   return await completionCommand(args, {
     commands: COMMANDS.map(([name, note]) => [name, note]),
     commandsWithOptions: ['start', 'tracker'],
     table: OPTION_TABLE,
-    extraFlags: { start: startCommandExtraFlags() },
+    extraFlags: { start: extraFlags(addStartFlags(newCommand('skep start', ''))) },
     subcommands: {
       ctl: await ctlShellCompletions(),
       bench: ['udp', 'bridge'],
@@ -137,7 +137,6 @@ async function completions(args: string[]): Promise<number> {
 }
 
 async function run(args: string[]): Promise<number> {
-  const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
   if (args[0] === 'publish')
     throw new UsageError("unknown command 'publish'; to share a file or directory, use skep share PATH")
@@ -145,7 +144,7 @@ async function run(args: string[]): Promise<number> {
     'skep',
     'A highly available BitTorrent tracker, and a client to share and download files.',
   )
-  program.version(version, '-V, --version', 'Show the version.').enablePositionalOptions()
+  program.version(skepVersion(), '-V, --version', 'Show the version.').enablePositionalOptions()
   program.usage('<command> [options]\n       skep [<command>] --help\n       skep --version')
   program.configureHelp({ visibleOptions: () => [], subcommandTerm: (command) => command.name() })
   program.addHelpText('after', exitCodesText())

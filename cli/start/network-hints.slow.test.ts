@@ -10,7 +10,7 @@ import { createCertificateAuthority } from '@skep/runtime/tls/certificate-author
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { watchProcess } from '@skep/testing/harness/processes.ts'
-import { createTempDir, spawnSkep } from '../../test/process.case.ts'
+import { createTempDir, spawnSkep } from '@skep/tracker/test/process.case.ts'
 
 const TRACKER_URL = 'https://127.0.0.1:8443/announce'
 /** An HTTPS tracker, and another program on the agent's default port. */

@@ -1,23 +1,24 @@
 // Formats the startup banners of `skep start`, with the addresses and announce URLs to paste.
 
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { addressesForHost } from '@skep/runtime/addresses.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
-import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
-import { OPTIONS } from '../../config/options.ts'
-import type { TrackerConfig } from '../../config/types.ts'
-import { parseAddress } from '../../frontend/http/request/address.ts'
-import { localReplicaPortOffset } from '../../multicast/options.ts'
-import type { RunningReplica } from '../../server/startup/replica.ts'
+import { skepVersion } from '@skep/runtime/version.ts'
+import { OPTIONS } from '@skep/tracker/config/options.ts'
+import type { TrackerConfig } from '@skep/tracker/config/types.ts'
+import { parseAddress } from '@skep/tracker/frontend/http/request/address.ts'
+import { localReplicaPortOffset } from '@skep/tracker/multicast/options.ts'
+import type { RunningReplica } from '@skep/tracker/server/startup/replica.ts'
 import {
   addressRejectionMessage,
   classifyIpv4Address,
   classifyIpv6Address,
   PRIVATE_ADDRESS,
   PUBLIC_ADDRESS,
-} from '../../swarm/table/address.ts'
-import type { Settings } from '../../swarm/table/settings.ts'
+} from '@skep/tracker/swarm/table/address.ts'
+import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
+import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 
 /** Returns the banner for a single replica. */
 export function singleReplicaBanner(running: RunningReplica, id: number, config: TrackerConfig): string {
@@ -236,7 +237,3 @@ const networkKeyFlags = ({ networkKeyFile, dataDir }: TrackerConfig, keyFile?: s
     : dataDir === OPTIONS.dataDir.default
       ? []
       : ['--data-dir', dataDir]
-
-export function skepVersion(): string {
-  return JSON.parse(readFileSync(new URL('../../../package.json', import.meta.url), 'utf8')).version
-}

@@ -2,9 +2,9 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ConnectError } from '@connectrpc/connect'
+import { type ClusterClient, clusterClient } from '@skep/tracker/admin/client/client.ts'
+import { deriveControlApiToken, readNetworkKeys } from '@skep/tracker/admin/keys/network-key.ts'
 import { ShardPhase } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type ClusterClient, clusterClient } from '../../admin/client/client.ts'
-import { deriveControlApiToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
 
 const POLL_INTERVAL_MS = 200
 const REGISTRATION_TIMEOUT_MS = 60_000

@@ -13,13 +13,14 @@ import { FLAGS_FORWARDED_TO_AGENT } from '@skep/runtime/options/agent-flags.ts'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
-import { OPTIONS } from '../../config/options.ts'
-import type { ResolvedTrackerConfig } from '../../config/table.ts'
-import type { Settings } from '../../swarm/table/settings.ts'
+import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
+import { OPTIONS } from '@skep/tracker/config/options.ts'
+import type { ResolvedTrackerConfig } from '@skep/tracker/config/table.ts'
+import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
 import { type AgentCredentialOptions, ensureAgentKeyFile, ensureAgentTokenFile } from './agent-key.ts'
 import { addressRejectionNote, openCommandLine } from './banner.ts'
 
-const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** Time that the agent gets to send its `stopped` announces before it is killed. */
 const AGENT_STOP_TIMEOUT_MS = 23_000
 /**
@@ -84,20 +85,13 @@ type AgentReadyMessage = {
 
 const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
 
-/** Where a local replica serves clients. */
-export type ReplicaEndpoints = Pick<Settings, 'allowPrivate'> & {
-  readonly hosts: readonly string[]
-  readonly udpPort: number
-  readonly httpPort: number
-}
-
 /**
  * Starts the agent. `replicas` are all local replicas, `replica` is the one that issues the agent's
  * credentials, and `dataDir` is the `--data-dir` of `skep start`.
  */
 export async function startAgent(
   args: readonly string[],
-  replicas: readonly ReplicaEndpoints[],
+  replicas: readonly ServingReplica[],
   replica: AgentCredentialOptions,
   dataDir = replica.dataDir,
 ): Promise<AgentSupervisor> {
@@ -114,12 +108,12 @@ export class AgentSupervisor {
   private restartDelayMs = MIN_RESTART_DELAY_MS
   private restartTimer: NodeJS.Timeout | undefined
   private isRestarting = false
-  private replicas: readonly ReplicaEndpoints[]
+  private replicas: readonly ServingReplica[]
 
   constructor(
     args: readonly string[],
     variables: NodeJS.ProcessEnv,
-    replicas: readonly ReplicaEndpoints[],
+    replicas: readonly ServingReplica[],
     dataDir: string,
   ) {
     this.replicas = replicas
@@ -127,7 +121,7 @@ export class AgentSupervisor {
   }
 
   /** Restarts the agent if the addresses or ports of a replica have changed, because links name them. */
-  updateReplica(index: number, endpoints: ReplicaEndpoints): void {
+  updateReplica(index: number, endpoints: ServingReplica): void {
     const before = endpointVariables(this.replicas)
     this.replicas = this.replicas.with(index, endpoints)
     if (this.isStopping || this.isRestarting || isDeepStrictEqual(before, endpointVariables(this.replicas)))
@@ -192,7 +186,7 @@ export class AgentSupervisor {
 /**
  * Returns the environment variables that connect the agent to this tracker (see agent/startup/options.ts).
  */
-function endpointVariables(replicas: readonly ReplicaEndpoints[]): NodeJS.ProcessEnv {
+function endpointVariables(replicas: readonly ServingReplica[]): NodeJS.ProcessEnv {
   const urls = replicas.flatMap((one) => agentAnnounceUrls(one.hosts[0]!, one.udpPort, one.allowPrivate))
   return {
     SKEP_AGENT_BESIDE: urls.join(','),

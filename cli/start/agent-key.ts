@@ -6,11 +6,11 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { type ClusterClient, clusterClient } from '@skep/tracker/admin/client/client.ts'
+import { deriveControlApiToken, readNetworkKeys } from '@skep/tracker/admin/keys/network-key.ts'
+import { fetchAllClientKeys } from '@skep/tracker/commands/ctl/pagination.ts'
+import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type ClusterClient, clusterClient } from '../../admin/client/client.ts'
-import { deriveControlApiToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
-import type { Settings } from '../../swarm/table/settings.ts'
-import { fetchAllClientKeys } from '../ctl/pagination.ts'
 
 /** Just after an election, a follower may not know where to reach the leader. */
 const MAX_RETRIES = 10

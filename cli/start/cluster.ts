@@ -13,37 +13,25 @@ import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import { catchSignals, type Signals } from '@skep/runtime/signals.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
-import { readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
-import type { ResolvedTrackerConfig } from '../../config/table.ts'
-import { prepareDataDir } from '../../replica-thread/data-dir.ts'
-import type { Settings } from '../../swarm/table/settings.ts'
-import { forceExitIfFileReadHangs } from '../../threads/exit.ts'
+import { readOrGenerateNetworkKey } from '@skep/tracker/admin/keys/network-key.ts'
+import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
+import type { ResolvedTrackerConfig } from '@skep/tracker/config/table.ts'
+import { prepareDataDir } from '@skep/tracker/replica-thread/data-dir.ts'
+import { forceExitIfFileReadHangs } from '@skep/tracker/threads/exit.ts'
 import { startAgent } from './agent.ts'
 import { clusterBanner, type ReplicaBannerRow } from './banner.ts'
 import { type ReplicaLaunchPlan, replicaLaunchPlans } from './cluster-plan.ts'
 import { addStartedShards, listRemovedShards } from './shards.ts'
 
-const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** The maximum of both `--replicas` and `--shards`. */
 const MAX_COUNT = 9
-
-/** The IPC message that a replica sends to its parent once it is serving. */
-export type ReplicaReadyMessage = {
-  /** The replica's short ID (`--id`). */
-  readonly shortId: number
-  readonly udpPort: number
-  readonly httpPort: number
-  readonly controlPort: number
-  readonly hosts: readonly string[]
-  readonly allowPrivate: Settings['allowPrivate']
-  readonly passkeys: Settings['passkeys']
-}
 
 type ExitStatus = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
 type ReplicaProcess = {
   readonly plan: ReplicaLaunchPlan
   readonly process: ChildProcess
-  readonly ready: Promise<ReplicaReadyMessage>
+  readonly ready: Promise<ServingReplica>
   readonly exited: Promise<ExitStatus>
 }
 
@@ -119,7 +107,7 @@ export async function runCluster(
   const localAgent = agent === null ? null : await startAgent(agent, rows, issuer, config.dataDir)
   // A replica sends its message again after each start from standby.
   for (const [index, child] of children.entries())
-    child.process.on('message', (ready: ReplicaReadyMessage) => localAgent?.updateReplica(index, ready))
+    child.process.on('message', (ready: ServingReplica) => localAgent?.updateReplica(index, ready))
   let stopping = false
   for (const child of children)
     void child.exited.then((end) => stopping || print(describeUnexpectedExit(child, end)))
@@ -203,7 +191,7 @@ function spawnReplica(plan: ReplicaLaunchPlan): ReplicaProcess {
   createInterface({ input: child.stderr! }).on('line', (line) =>
     process.stderr.write(`${plan.name}: ${line}\n`),
   )
-  const ready = new Promise<ReplicaReadyMessage>((resolve) => child.once('message', resolve as never))
+  const ready = new Promise<ServingReplica>((resolve) => child.once('message', resolve as never))
   const exited = new Promise<ExitStatus>((resolve) => {
     child.once('error', () => resolve({ code: FAILURE, signal: null }))
     child.once('close', (code, signal) => resolve({ code, signal }))
@@ -223,7 +211,7 @@ async function bannerRowOf({
   plan,
   process: { pid },
   ready,
-}: ReplicaProcess): Promise<ReplicaBannerRow & ReplicaReadyMessage> {
+}: ReplicaProcess): Promise<ReplicaBannerRow & ServingReplica> {
   return { ...plan, ...(await ready), pid: pid ?? 0 }
 }
 

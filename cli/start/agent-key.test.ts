@@ -5,8 +5,8 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { startControlApiFixture } from '../../admin/control/fixture.case.ts'
-import { deriveControlApiToken, readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
+import { startControlApiFixture } from '@skep/tracker/admin/control/fixture.case.ts'
+import { deriveControlApiToken, readOrGenerateNetworkKey } from '@skep/tracker/admin/keys/network-key.ts'
 import { ensureAgentKeyFile } from './agent-key.ts'
 
 test('the agents of two replicas get distinct keys and reuse them', async (t) => {
