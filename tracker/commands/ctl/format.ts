@@ -62,7 +62,7 @@ export function formatStatusTable(
   rows.push(
     [
       'raft',
-      `${Role[raft?.role ?? 0].toLowerCase().replace('_', '-')} in term ${raft?.term}, cluster ${raft?.clusterId}`,
+      `${Role[raft?.role ?? 0]!.toLowerCase().replace('_', '-')} in term ${raft?.term}, cluster ${raft?.clusterId}`,
     ],
     ...shardRows(shard),
     [

@@ -102,9 +102,9 @@ test('exceeds the connection limit only slightly when 4,000 clients connect, and
       }),
     )
   })
-  await waitUntil(() => frontEnd.counters().connectionsRefused > 0)
+  await waitUntil(() => frontEnd.counters().connectionsRefused! > 0)
   assert.ok(
-    frontEnd.counters().connectionsNow <= limit + 64,
+    frontEnd.counters().connectionsNow! <= limit + 64,
     `${frontEnd.counters().connectionsNow} are open`,
   )
   for (const socket of open) socket.destroy()
