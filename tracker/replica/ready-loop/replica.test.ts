@@ -5,7 +5,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { type Core, RaftPanic } from '@skep/raft'
+import { type Core, RaftPanic, type Ready } from '@skep/raft'
 import { runReplicaUntilIdle, sharedTestCore, startReplica } from '../counter.case.ts'
 import { levelDbDisk } from '../log/leveldb.ts'
 import { LogWriteFailed } from '../log/log.ts'
@@ -215,3 +215,25 @@ test('on a real disk, the state survives repeated restarts', async () => {
     await rm(dir, { recursive: true, force: true })
   }
 })
+
+const entryAt = (index: number, term: number) => ({ index, term, type: 0, data: new Uint8Array(0) }) as const
+
+// The replica is in term 2, has voted for itself, and has applied entry 2.
+for (const [rule, change] of Object.entries<Partial<Ready>>({
+  'a committed entry is never replaced': { entries: [entryAt(2, 2)] },
+  'the term never decreases': { hardState: { term: 1, vote: 1, commit: 2 } },
+  'a term has one vote': { hardState: { term: 2, vote: 3, commit: 2 } },
+  'the commit index never decreases': { hardState: { term: 2, vote: 1, commit: 1 } },
+  'entries are applied once and in order': { committed: [entryAt(4, 2)] },
+  'terms never decrease along the log': { committed: [entryAt(3, 1)] },
+}))
+  test(`stops before it writes or applies a Ready that breaks the rule: ${rule}`, async (t) => {
+    const disk = memoryDisk()
+    const w = await startReplica(await openLog(disk))
+    await runReplicaUntilIdle(w)
+    const writeCount = disk.writeCount
+    const empty = { hardState: null, snapshot: null, entries: [], committed: [], messages: [] }
+    t.mock.method(await sharedTestCore(), 'ready', () => ({ ...empty, ...change }))
+    assert.throws(() => w.replica.runOnce(0), new RegExp(`invariant violated: ${rule}`))
+    assert.deepEqual([disk.writeCount, w.replica.appliedIndex], [writeCount, 2])
+  })

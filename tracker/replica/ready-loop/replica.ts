@@ -22,6 +22,7 @@ import {
   type Result,
   type Status,
 } from '@skep/raft'
+import { invariant } from '@skep/wire/invariant.ts'
 import { PendingProposals, type ProposalOutcome } from '../batches/proposals.ts'
 import type { EntrySource } from '../batches/source.ts'
 import { newestEntries } from '../log/initialize.ts'
@@ -202,6 +203,7 @@ export class Replica {
     const ready = this.options.core.ready(this.raftNodeHandle)
     if (ready === null) return ITERATION_IDLE
     this.processedReadyCount++
+    this.assertKeepsPromises(ready)
     for (const m of ready.messages) if (m.early) this.options.transport.send(m.to, m.data)
     if (ready.hardState !== null) this.hardState = ready.hardState
     this.proposals.assignLogIndexes(ready.entries)
@@ -234,6 +236,17 @@ export class Replica {
     // Drop excess ticks after the thread was blocked, so that the pause does not trigger an election.
     for (ticks = Math.min(ticks, MAX_MISSED_TICKS_TO_REPLAY); ticks > 0; ticks--)
       core.tick(this.raftNodeHandle)
+  }
+
+  /** Checks that a Ready revokes no term, vote or commit (Raft paper, figures 2 and 3). */
+  private assertKeepsPromises({ hardState, entries, snapshot }: Ready): void {
+    const firstWritten = snapshot?.index ?? entries[0]?.index ?? Number.POSITIVE_INFINITY
+    const before = this.hardState
+    invariant(firstWritten > before.commit, 'a committed entry is never replaced', firstWritten)
+    const { term, vote, commit } = hardState ?? before
+    invariant(term >= before.term, 'the term never decreases', term)
+    invariant(term > before.term || before.vote === 0 || vote === before.vote, 'a term has one vote', vote)
+    invariant(commit >= before.commit, 'the commit index never decreases', commit)
   }
 
   private proposeFromEntrySource(nowMs: number): void {
@@ -288,6 +301,8 @@ export class Replica {
     const allNormal = committed.every((e) => e.type === ENTRY_NORMAL)
     const entries = allNormal ? committed : committed.map((e) => ({ ...e, data: Uint8Array.from(e.data) }))
     for (const e of entries) {
+      invariant(e.index === this.appliedIndex + 1, 'entries are applied once and in order', e.index)
+      invariant(e.term >= this.appliedTerm, 'terms never decrease along the log', e.term)
       if (e.type !== ENTRY_NORMAL) {
         this.confState = this.options.core.applyConfChange(this.raftNodeHandle, e)
         this.options.onConfigurationChange?.(this.confState, e)

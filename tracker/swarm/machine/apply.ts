@@ -2,6 +2,7 @@
 // it is deterministic, so the same entries produce the same bytes on every member. Peers expire here too,
 // based on the time in the entries.
 
+import { invariant } from '@skep/wire/invariant.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
 import { CredentialIssuer } from '../credentials/issuer.ts'
@@ -145,9 +146,10 @@ export class EntryApplier {
     const w = this.currentEntryWords
     this.advanceClusterTime((w[1]! >>> 0) + w[2]! * 2 ** 32)
     if (isConfigEntry(data)) this.store.countConfigChange()
-    switch (w[0]! & 0xff) {
+    const kind = w[0]! & 0xff
+    switch (kind) {
       case BATCH_ENTRY_KIND:
-        this.applyBatch(w)
+        this.applyBatch(w, n)
         break
       case SETTINGS_ENTRY_KIND:
         this.applySettings(decodeJsonEntry(w) as Partial<Settings>)
@@ -192,6 +194,10 @@ export class EntryApplier {
         break
       case REPLACE_SWARMS_ENTRY_KIND:
         this.applyRestore(w[3]!, w[4]!, w[5]!, w[6] === 1)
+        break
+      default:
+        // A replica that skipped the entry would differ from those that know its kind.
+        invariant(false, 'every kind of entry is known', kind)
     }
   }
 
@@ -212,7 +218,7 @@ export class EntryApplier {
     if (seconds > 0) sweepExpiredPeers(this.tableWriter, seconds * 1000)
   }
 
-  private applyBatch(w: Int32Array): void {
+  private applyBatch(w: Int32Array, wordCount: number): void {
     let at = LOG_ENTRY_HEADER_WORDS
     for (let section = 0; section < w[3]!; section++) {
       const member = (w[at]! >>> 0) + w[at + 1]! * 2 ** 32
@@ -226,6 +232,7 @@ export class EntryApplier {
       this.events.onBatch(member, incarnation, number, accepted)
       at += w[at + 4]!
     }
+    invariant(at === wordCount, 'the batches fill their entry', at)
   }
 
   private applyMemberBatchParts(

@@ -3,6 +3,7 @@
 // modification of a swarm happens under that swarm's seqlock. tracker/swarm/queries/announce.ts classifies
 // requests before they are logged.
 
+import { invariant } from '@skep/wire/invariant.ts'
 import { Accounting } from '../accounting/accounting.ts'
 import { identityTagOfRecord } from '../accounting/accounts.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../credentials/credentials.ts'
@@ -460,6 +461,7 @@ export class TableWriter {
       c[CTRL_TORRENT_HIGH_WATER_OFFSET] = number + 1
     }
     const k = number * TORRENT_RECORD_WORDS
+    invariant(s.torrentRecords[k + TORRENT_IN_USE_OFFSET] === 0, 'a new torrent gets a free record', k)
     this.beginSwarmWrite(k)
     for (let i = 0; i < 5; i++) s.torrentRecords[k + i] = words[hash + i]!
     for (let i = TORRENT_DOWNLOAD_COUNT_OFFSET; i < TORRENT_RECORD_WORDS; i++) s.torrentRecords[k + i] = 0
@@ -508,6 +510,7 @@ export class TableWriter {
   /** Removes a torrent and frees everything that it holds. */
   dropTorrent(k: number): void {
     const s = this.store
+    invariant(s.torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1, 'a torrent is dropped once', k)
     this.beginSwarmWrite(k)
     removeTorrentFromIndex(s, k / TORRENT_RECORD_WORDS + 1)
     const e = s.extensionOffsetOf(k)

@@ -8,6 +8,7 @@
 //   1-12        a block of CAPACITY_BY_SIZE_CLASS[form] units at `root`
 //   32 + depth  a directory at `root`, indexed by the top `depth` bits of the unit's hash
 
+import { invariant } from '@skep/wire/invariant.ts'
 import { PEER_DETAIL_WORDS } from './change.ts'
 import type { CopyOnWrite } from './cow.ts'
 import type { DirectoryAllocator } from './directory.ts'
@@ -260,6 +261,7 @@ export class PeerSetPool {
     const word = set[at + 1]!
     const form = peerSetLayoutOf(word)
     const size = peerSetSizeOf(word) - 1
+    invariant(unit >= 0 && size >= 0, 'a removed peer was in its set', unit)
     this.controlWords[this.unitCountOffset]!--
     if (form <= WHOLE_PAGE_SIZE_CLASS) {
       this.moveUnits(set[at]! + size, unit, 1)
