@@ -251,7 +251,6 @@ function peerRow(
     peer: formatEndpoint({ host: endpoint.address, port: endpoint.port }),
     name: connection?.extendedHandshake?.name || null,
     client: connection?.extendedHandshake?.client || clientNameOf(peer.peerId),
-    source: peer.isIncoming ? 'incoming' : 'dialled',
     incoming: peer.isIncoming,
     encrypted: connection?.transport.isEncrypted ?? false,
     utp: connection?.transport.isUtp ?? false,

@@ -79,7 +79,7 @@ test('when two peers have two connections to each other, both keep the same one'
         for (const busy of [true, false]) {
           const dialed = [firstDialedByA, secondDialedByA] as const
           const [atA, atB] = survivingConnections(dialed, firstAtB, busy)
-          const label = `dialled by A: ${dialed}, first at B: ${firstAtB}, busy: ${busy}`
+          const label = `dialed by A: ${dialed}, first at B: ${firstAtB}, busy: ${busy}`
           assert.equal(atA!.length, 1, label)
           assert.deepEqual(atA, atB, label)
         }

@@ -18,14 +18,14 @@ import { restoreSnapshot } from './ready-loop/snapshots.ts'
 import { WireClock } from './transport/frames/echo.ts'
 import {
   BATCH_FRAME,
-  BATCH_VERDICT_FRAME,
+  BATCH_REJECT_FRAME,
   type Frame,
   KEEPALIVE_FRAME,
   newFrame,
   RAFT_MESSAGE_FRAME,
   writeHeader,
 } from './transport/frames/frame.ts'
-import { encodeBatchIdAndVerdict } from './transport/frames/frame-body.ts'
+import { encodeBatchHeader } from './transport/frames/frame-body.ts'
 
 const MINUTE_MS = 60_000
 
@@ -81,9 +81,9 @@ class TestNode {
         transport: {
           send: (to, message) => void this.send(to, RAFT_MESSAGE_FRAME, message),
           sendBatch: (to, inc, number, section) =>
-            this.send(to, BATCH_FRAME, Buffer.concat([encodeBatchIdAndVerdict(inc, number), section])),
-          sendBatchVerdict: (to, inc, number, verdict) =>
-            void this.send(to, BATCH_VERDICT_FRAME, encodeBatchIdAndVerdict(inc, number, verdict)),
+            this.send(to, BATCH_FRAME, Buffer.concat([encodeBatchHeader(inc, number), section])),
+          sendBatchRejection: (to, inc, number) =>
+            void this.send(to, BATCH_REJECT_FRAME, encodeBatchHeader(inc, number, true)),
           sendKeepalive: (to) => void this.send(to, KEEPALIVE_FRAME, new Uint8Array()),
           flush: () => {},
         },

@@ -17,7 +17,7 @@ export const TICKS_PER_HEARTBEAT = 2
 /** The part of the transport that a member uses. */
 export type MemberTransport = Pick<
   ClusterTransport,
-  'send' | 'sendBatch' | 'sendBatchVerdict' | 'sendKeepalive' | 'flush'
+  'send' | 'sendBatch' | 'sendBatchRejection' | 'sendKeepalive' | 'flush'
 >
 
 /**

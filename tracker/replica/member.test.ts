@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Cluster } from './cluster.case.ts'
-import { BATCH_VERDICT_FRAME, RAFT_MESSAGE_FRAME } from './transport/frames/frame.ts'
+import { BATCH_REJECT_FRAME, RAFT_MESSAGE_FRAME } from './transport/frames/frame.ts'
 
 const THREE_MEMBER_IDS = [11, 12, 13]
 const FIVE_MEMBER_IDS = [11, 12, 13, 14, 15]
@@ -394,7 +394,7 @@ test('a rejected change is never applied when rejections are lost or duplicated'
     await waitForLeases(c)
     // Drop all rejection notices for a while.
     let drop = true
-    c.shouldDeliverFrame = (f) => f.kind !== BATCH_VERDICT_FRAME || !drop
+    c.shouldDeliverFrame = (f) => f.kind !== BATCH_REJECT_FRAME || !drop
     const failing = THREE_MEMBER_IDS.filter((id) => id !== c.leader!.id)[0]!
     c.nodesById.get(failing)!.disk.injectedWriteFault = 'fails'
     c.nodesById.get(c.leader!.id)!.member.batcher.setLacksWritableMajority(true)

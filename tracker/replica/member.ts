@@ -33,12 +33,12 @@ import { Replica } from './ready-loop/replica.ts'
 import { raftMessageType } from './transport/frames/echo.ts'
 import {
   BATCH_FRAME,
-  BATCH_VERDICT_FRAME,
+  BATCH_REJECT_FRAME,
   type Frame,
   RAFT_MESSAGE_FRAME,
   type RaftHeaderFields,
 } from './transport/frames/frame.ts'
-import { decodeBatch, decodeBatchVerdict, VERDICT_BATCH_REJECTED } from './transport/frames/frame-body.ts'
+import { decodeBatch, decodeBatchRejection } from './transport/frames/frame-body.ts'
 
 export class Member<T> {
   readonly options: MemberOptions<T>
@@ -137,7 +137,7 @@ export class Member<T> {
       areProposalsPaused: () => this.leaveJointGuard.pendingProposal !== null,
       hasUncommittedEntries: () => this.replica.status.commit < this.replica.status.lastIndex,
       sendRejection: (to, incarnation, number) =>
-        options.transport.sendBatchVerdict(to, incarnation, number, VERDICT_BATCH_REJECTED),
+        options.transport.sendBatchRejection(to, incarnation, number),
       onLeadershipChange: (isLeader, nowMs) => this.onLeadershipChange(isLeader, nowMs),
       term: () => this.replica.status.term,
     })
@@ -281,9 +281,9 @@ export class Member<T> {
       // Ignore batches from removed members. A late one would recreate the member's state in every table.
       if (batch !== null && this.memberIds.has(from) && !this.wasDelayedInTransit(frame))
         this.batcher.receiveBatch(frame.term, from, batch.incarnation, batch.number, batch.encodedBatch)
-    } else if (frame.kind === BATCH_VERDICT_FRAME) {
-      const n = decodeBatchVerdict(frame.body)
-      if (n?.verdict === VERDICT_BATCH_REJECTED && from === this.raftStatus.leader)
+    } else if (frame.kind === BATCH_REJECT_FRAME) {
+      const n = decodeBatchRejection(frame.body)
+      if (n !== null && from === this.raftStatus.leader)
         this.forwarder.onRejection(
           frame.term,
           n.incarnation,

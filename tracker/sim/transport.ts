@@ -7,7 +7,7 @@ import { FrameWriter } from '../replica/transport/frame-writer.ts'
 import { raftMessageType, WireClock } from '../replica/transport/frames/echo.ts'
 import {
   BATCH_FRAME,
-  BATCH_VERDICT_FRAME,
+  BATCH_REJECT_FRAME,
   type BaseHeaderFields,
   clusterIdPrefixWords,
   HEADER_BYTES,
@@ -19,7 +19,7 @@ import {
   STREAM_CHUNK_FRAME,
   writeHeader,
 } from '../replica/transport/frames/frame.ts'
-import { encodeBatchIdAndVerdict, type Rejection } from '../replica/transport/frames/frame-body.ts'
+import { encodeBatchHeader, type Rejection } from '../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../replica/transport/frames/frame-decoder.ts'
 import {
   type Address,
@@ -169,17 +169,12 @@ export class SimulatedTransport implements ReplicaTransport {
       BATCH_FRAME,
       to,
       section,
-      encodeBatchIdAndVerdict(its, number),
+      encodeBatchHeader(its, number),
     )
   }
 
-  sendBatchVerdict(to: number, its: number, number: number, verdict: number): void {
-    this.sendFrameWithRaftState(
-      APPENDS_CHANNEL,
-      BATCH_VERDICT_FRAME,
-      to,
-      encodeBatchIdAndVerdict(its, number, verdict),
-    )
+  sendBatchRejection(to: number, its: number, number: number): void {
+    this.sendFrameWithRaftState(APPENDS_CHANNEL, BATCH_REJECT_FRAME, to, encodeBatchHeader(its, number, true))
   }
 
   sendKeepalive(to: number, body?: Uint8Array): void {
@@ -443,7 +438,7 @@ const traceFieldsOfFrame = (
   prefix: Uint8Array,
 ): Frame['traceFields'] => {
   if (kind === BATCH_FRAME) return [BATCH_TRACE_TYPE, term, prefix.length + body.length, 0]
-  if (kind === BATCH_VERDICT_FRAME) return [BATCH_NOTICE_TRACE_TYPE, term, 0, 0]
+  if (kind === BATCH_REJECT_FRAME) return [BATCH_NOTICE_TRACE_TYPE, term, 0, 0]
   if (kind === KEEPALIVE_FRAME) return [KEEPALIVE_TRACE_TYPE, term, 0, 0]
   if (isStreamFrameKind(kind))
     return [

@@ -523,7 +523,7 @@ export type AgentRow = {
   readonly trackers: readonly string[]
   /** The categories, sorted by name. */
   readonly categories: readonly Category[]
-  /** The latest files that removals with data have kept since the agent started, newest first. */
+  /** The latest files that removals with data have kept, newest first. */
   readonly keptFiles?: readonly KeptFile[]
 }
 
@@ -578,7 +578,6 @@ export type PeerRow = {
   readonly name: string | null
   /** Client name and version, from the extended handshake or peer ID. This is untrusted text. */
   readonly client: string
-  readonly source: string
   readonly incoming: boolean
   readonly encrypted: boolean
   /** True if the connection uses uTP (BEP 29). */

@@ -129,7 +129,7 @@ const writeAddressFile = (file: string, address: string): void =>
 function writeScripts(folder: string, { file, port }: Options): number {
   cpSync(join(import.meta.dirname, '../scripts'), folder, {
     recursive: true,
-    filter: (path) => !NON_SCRIPT_FILES.test(path),
+    filter: (path) => !path.endsWith('.test.ts'),
   })
   if (file !== undefined && readAddressFile(file) === undefined) {
     if (port === 0)
@@ -138,9 +138,6 @@ function writeScripts(folder: string, { file, port }: Options): number {
   }
   return OK
 }
-
-/** Matches the files in the k6 directory that only benchmarks and tests use. */
-const NON_SCRIPT_FILES = /(cost[\w-]*|\.test)\.ts$/
 
 /** Runs the bridge until SIGINT, SIGTERM or SIGHUP, and returns the exit code. */
 export async function benchBridge(args: string[]): Promise<number> {

@@ -9,7 +9,7 @@ import type { FrameWriter } from './frame-writer.ts'
 import { raftMessageType, type WireClock } from './frames/echo.ts'
 import {
   BATCH_FRAME,
-  BATCH_VERDICT_FRAME,
+  BATCH_REJECT_FRAME,
   type Frame,
   HELLO_FRAME,
   KEEPALIVE_FRAME,
@@ -19,7 +19,7 @@ import {
   STREAM_ACK_FRAME,
   WEBSOCKET_RELAY_FRAME,
 } from './frames/frame.ts'
-import { encodeBatchIdAndVerdict, encodeJson, type Hello } from './frames/frame-body.ts'
+import { encodeBatchHeader, encodeJson, type Hello } from './frames/frame-body.ts'
 import {
   type Address,
   APPENDS_CHANNEL,
@@ -132,7 +132,7 @@ export class PeerConnections {
   /** Queues a batch. Returns false if it was not accepted. */
   sendBatch(incarnation: number, number: number, section: Uint8Array): boolean {
     const connection = this.links[APPENDS_CHANNEL]!.connection
-    const prefix = encodeBatchIdAndVerdict(incarnation, number)
+    const prefix = encodeBatchHeader(incarnation, number)
     const sent =
       connection !== null &&
       connection.queuedBytes + section.length <= BATCH_SEND_QUEUE_LIMIT_BYTES &&
@@ -141,12 +141,12 @@ export class PeerConnections {
     return sent
   }
 
-  sendBatchVerdict(incarnation: number, number: number, verdict: number): void {
+  sendBatchRejection(incarnation: number, number: number): void {
     const connection = this.links[APPENDS_CHANNEL]!.connection
-    const body = encodeBatchIdAndVerdict(incarnation, number, verdict)
+    const body = encodeBatchHeader(incarnation, number, true)
     if (
       connection === null ||
-      !this.options.frameWriter.writeWithRaftState(connection, BATCH_VERDICT_FRAME, this.peer.id, body)
+      !this.options.frameWriter.writeWithRaftState(connection, BATCH_REJECT_FRAME, this.peer.id, body)
     )
       this.droppedFrames++
   }

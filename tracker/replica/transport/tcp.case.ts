@@ -13,7 +13,7 @@ import {
 } from './frames/frame.ts'
 import {
   decodeBatch,
-  decodeBatchVerdict,
+  decodeBatchRejection,
   decodeRejection,
   type Hello,
   type Rejection,
@@ -208,10 +208,8 @@ const describeFrame = (frame: Frame): string => {
   if (frame.kind === RAFT_MESSAGE_FRAME) return `raft ${frame.body[1]}/${frame.body[9]}`
   const batch = decodeBatch(frame.body)
   if (batch !== null) return `batch ${batch.incarnation}.${batch.number} ${batch.encodedBatch.length} bytes`
-  const notice = decodeBatchVerdict(frame.body)
-  return notice === null
-    ? `kind ${frame.kind}`
-    : `notice ${notice.incarnation}.${notice.number} ${notice.verdict}`
+  const notice = decodeBatchRejection(frame.body)
+  return notice === null ? `kind ${frame.kind}` : `notice ${notice.incarnation}.${notice.number}`
 }
 
 /**

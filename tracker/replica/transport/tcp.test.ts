@@ -14,26 +14,25 @@ import {
   WELCOME_FRAME,
   writeHeader,
 } from './frames/frame.ts'
-import { VERDICT_BATCH_REJECTED } from './frames/frame-body.ts'
 import { BATCH_SEND_QUEUE_LIMIT_BYTES } from './peer.ts'
 import { pskServerOptions } from './psk.ts'
 import { NETWORK_KEY, networkKeysOf, raftMessageOf, TestMember, withMembers } from './tcp.case.ts'
 
-test('delivers Raft messages, batches and batch verdicts to their recipients, in order per connection', () =>
+test('delivers Raft messages, batches and batch rejections to their recipients, in order per connection', () =>
   withMembers([{}, {}, {}], async (a, b, c) => {
     for (let i = 0; i < 100; i++) {
       a!.transport.send(2, raftMessageOf(MSG_APP, i))
       assert.equal(a!.transport.sendBatch(2, 7, i, new Uint8Array(i)), true)
     }
     a!.transport.send(3, raftMessageOf(MSG_VOTE, 1))
-    c!.transport.sendBatchVerdict(1, 7, 5, VERDICT_BATCH_REJECTED)
+    c!.transport.sendBatchRejection(1, 7, 5)
     await b!.waitUntil(() => b!.receivedFrames.length === 200)
     await c!.waitUntil(() => c!.receivedFrames.length === 1)
     await a!.waitUntil(() => a!.receivedFrames.length === 1)
     const expected = Array.from({ length: 100 }, (_, i) => [`1: raft 3/${i}`, `1: batch 7.${i} ${i} bytes`])
     assert.deepEqual(b!.receivedFrames, expected.flat())
     assert.deepEqual(c!.receivedFrames, ['1: raft 5/1'])
-    assert.deepEqual(a!.receivedFrames, ['3: notice 7.5 1'])
+    assert.deepEqual(a!.receivedFrames, ['3: notice 7.5'])
   }))
 
 test('sends the frames of one loop iteration in one write and delivers them together', () =>

@@ -161,8 +161,8 @@ export class TcpTransport implements ClusterTransport {
     return this.connections.get(to)?.sendBatch(incarnation, number, section) ?? false
   }
 
-  sendBatchVerdict(to: number, incarnation: number, number: number, verdict: number): void {
-    this.connections.get(to)?.sendBatchVerdict(incarnation, number, verdict)
+  sendBatchRejection(to: number, incarnation: number, number: number): void {
+    this.connections.get(to)?.sendBatchRejection(incarnation, number)
   }
 
   sendKeepalive(to: number, body?: Uint8Array): void {

@@ -2,7 +2,7 @@
 // decoders return null for malformed input.
 //
 //   BATCH         u32 incarnation, u48 number, u16 0, encoded batch
-//   BATCH_VERDICT u32 incarnation, u48 number, u16 verdict
+//   BATCH_REJECT  u32 incarnation, u48 number, u16 1
 //   STREAM_BEGIN  u32 stream, u32 0, f64 estimated total bytes, opaque metadata
 //   STREAM_CHUNK  u32 stream, u32 chunk number, bytes
 //   STREAM_END    u32 stream, u32 number of chunks
@@ -11,47 +11,36 @@
 
 import { readUint48, writeUint48 } from './frame.ts'
 
-const BATCH_ID_AND_VERDICT_BYTES = 12
-const BATCH_VERDICT_BODY_BYTES = 12
-
-/** Verdict on a forwarded batch: the leader appended neither the named batch nor any later one. */
-export const VERDICT_BATCH_REJECTED = 1
-/** Verdict on a forwarded batch: the leader appended the batch, which may or may not commit. */
-export const VERDICT_BATCH_ACCEPTED = 2
+const BATCH_HEADER_BYTES = 12
 
 export type BatchId = { readonly incarnation: number; readonly number: number }
 
-/** Encodes the 12-byte prefix of a batch frame's body (`verdict` 0), or the whole body of a verdict frame. */
-export const encodeBatchIdAndVerdict = (incarnation: number, number: number, verdict = 0): Uint8Array => {
-  const bytes = new Uint8Array(BATCH_ID_AND_VERDICT_BYTES)
+/** Encodes the prefix of a BATCH body, or a whole BATCH_REJECT body. */
+export function encodeBatchHeader(incarnation: number, number: number, isRejection = false): Uint8Array {
+  const bytes = new Uint8Array(BATCH_HEADER_BYTES)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, incarnation, true)
   writeUint48(view, 4, number)
-  view.setUint16(10, verdict, true)
+  view.setUint16(10, Number(isRejection), true)
   return bytes
 }
 
-const decodeBatchIdAndVerdict = (body: Uint8Array): { batchId: BatchId; verdict: number } | null => {
-  if (body.length < BATCH_ID_AND_VERDICT_BYTES) return null
+function decodeBatchHeader(body: Uint8Array, isRejection: boolean): BatchId | null {
+  if (body.length < BATCH_HEADER_BYTES) return null
   const view = dataViewOf(body)
-  const batchId = { incarnation: view.getUint32(0, true), number: readUint48(view, 4) }
-  return { batchId, verdict: view.getUint16(10, true) }
+  if (view.getUint16(10, true) !== Number(isRejection)) return null
+  return { incarnation: view.getUint32(0, true), number: readUint48(view, 4) }
 }
 
 /** Decodes the body of a batch frame. `encodedBatch` is a view of `body`. Returns null if it is malformed. */
-export const decodeBatch = (body: Uint8Array): (BatchId & { readonly encodedBatch: Uint8Array }) | null => {
-  const head = decodeBatchIdAndVerdict(body)
-  if (head === null || head.verdict !== 0) return null
-  return { ...head.batchId, encodedBatch: body.subarray(BATCH_ID_AND_VERDICT_BYTES) }
+export function decodeBatch(body: Uint8Array): (BatchId & { readonly encodedBatch: Uint8Array }) | null {
+  const id = decodeBatchHeader(body, false)
+  return id && { ...id, encodedBatch: body.subarray(BATCH_HEADER_BYTES) }
 }
 
-export const decodeBatchVerdict = (
-  body: Uint8Array,
-): (BatchId & { readonly verdict: typeof VERDICT_BATCH_REJECTED | typeof VERDICT_BATCH_ACCEPTED }) | null => {
-  const head = body.length === BATCH_VERDICT_BODY_BYTES ? decodeBatchIdAndVerdict(body) : null
-  if (head === null || (head.verdict !== VERDICT_BATCH_REJECTED && head.verdict !== VERDICT_BATCH_ACCEPTED))
-    return null
-  return { ...head.batchId, verdict: head.verdict }
+/** Returns the batch that the leader has rejected, or null if `body` is malformed. */
+export function decodeBatchRejection(body: Uint8Array): BatchId | null {
+  return body.length === BATCH_HEADER_BYTES ? decodeBatchHeader(body, true) : null
 }
 
 export const STREAM_STATUS_CONTINUE = 0

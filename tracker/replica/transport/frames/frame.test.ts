@@ -18,20 +18,19 @@ import {
 } from './frame.ts'
 import {
   decodeBatch,
-  decodeBatchVerdict,
+  decodeBatchRejection,
   decodeHello,
   decodeRejection,
   decodeStreamAck,
   decodeStreamBegin,
   decodeStreamChunkOrEnd,
-  encodeBatchIdAndVerdict,
+  encodeBatchHeader,
   encodeChunkId,
   encodeJson,
   encodeRejection,
   encodeStreamAck,
   encodeStreamBegin,
   type Hello,
-  VERDICT_BATCH_REJECTED,
 } from './frame-body.ts'
 import { FrameDecoder } from './frame-decoder.ts'
 
@@ -223,7 +222,7 @@ test('arbitrary input never makes a decoder throw or exceed the size limit', () 
           assert.ok(f.body.length <= 8000)
           for (const decode of [
             decodeBatch,
-            decodeBatchVerdict,
+            decodeBatchRejection,
             decodeStreamBegin,
             decodeStreamChunkOrEnd,
             decodeStreamAck,
@@ -263,11 +262,11 @@ test('writeHeader throws RangeError for out-of-range values', () => {
 test('frame bodies round-trip', () => {
   fc.assert(
     fc.property(arbitraryUint32, arbitraryUint48, fc.uint8Array(), fc.string(), (a, n, bytes, text) => {
-      const batch = decodeBatch(Buffer.concat([encodeBatchIdAndVerdict(a, n), bytes]))!
+      const batch = decodeBatch(Buffer.concat([encodeBatchHeader(a, n), bytes]))!
       assert.deepEqual([batch.incarnation, batch.number], [a, n])
       assert.deepEqual(Buffer.from(batch.encodedBatch), Buffer.from(bytes))
-      const notice = decodeBatchVerdict(encodeBatchIdAndVerdict(a, n, VERDICT_BATCH_REJECTED))
-      assert.deepEqual(notice, { incarnation: a, number: n, verdict: VERDICT_BATCH_REJECTED })
+      const notice = decodeBatchRejection(encodeBatchHeader(a, n, true))
+      assert.deepEqual(notice, { incarnation: a, number: n })
       const begin = decodeStreamBegin(Buffer.concat([encodeStreamBegin(a, n), bytes]))!
       assert.deepEqual([begin.streamId, begin.totalBytes], [a, n])
       assert.deepEqual(Buffer.from(begin.streamMetadata), Buffer.from(bytes))

@@ -33,8 +33,8 @@ export const OLD_RELEASE_ERROR =
 export const RAFT_MESSAGE_FRAME = 1
 /** Frame kind that forwards a numbered batch of changes to the leader of the header's term. */
 export const BATCH_FRAME = 2
-/** Frame kind with which the leader accepts or rejects a forwarded batch. */
-export const BATCH_VERDICT_FRAME = 3
+/** Frame kind that says that the leader appended neither a forwarded batch nor any later one. */
+export const BATCH_REJECT_FRAME = 3
 /**
  * Frame kind that carries timestamps, lease and commit index between heartbeats. The optional body is a
  * member status report.

@@ -218,11 +218,8 @@ export type RejectedConnectionRecord = {
 export interface ClusterTransport extends Transport {
   /** Sends a numbered batch to the current leader. Returns false if it was not sent and must be retried. */
   sendBatch(to: number, incarnation: number, number: number, section: Uint8Array): boolean
-  /**
-   * Sends the leader's verdict on a batch from `to` (rejected or accepted). It can be lost if the connection
-   * fails.
-   */
-  sendBatchVerdict(to: number, incarnation: number, number: number, verdict: number): void
+  /** Tells `to` that the leader has rejected its batch. This can be lost if the connection fails. */
+  sendBatchRejection(to: number, incarnation: number, number: number): void
   /**
    * Sends a frame with only timestamps, lease and commit index, and an optional opaque `body`. It may be
    * dropped.
