@@ -60,10 +60,6 @@ export type PipelineOptions = {
 export class AnnouncePipeline {
   /** After a success, holds the swarm's counts and the number of peers in the response. */
   readonly announcer: announces.Announcer
-  /** After a success, the interval for the client in seconds. */
-  intervalSeconds = 0
-  /** After UNAUTHORIZED, the reason (auth/rejections.ts). */
-  authFailure = AUTH_ACCEPTED
   /** After `admit`, the number of the request's passkey or client key, or 0. */
   credentialNumber = 0
   /** True if this replica had a read lease when the batch began. */
@@ -81,6 +77,8 @@ export class AnnouncePipeline {
   private readonly deniedNetworks: DeniedNetworks | null
   private readonly controlWords: Int32Array
   private readonly storesPeerDetails: boolean
+  private lastIntervalSeconds = 0
+  private lastAuthFailure = AUTH_ACCEPTED
   private nowMs = 0
   private normalIntervalSeconds = 0
   private jitterState: number
@@ -102,6 +100,22 @@ export class AnnouncePipeline {
     this.controlWords = store.controlWords
     this.storesPeerDetails = store.buffers.limits.details
     this.jitterState = ~seed | 1
+  }
+
+  /** After a success, the interval for the client in seconds. */
+  get intervalSeconds(): number {
+    return this.lastIntervalSeconds
+  }
+
+  /** After UNAUTHORIZED, the reason (auth/rejections.ts). */
+  get authFailure(): number {
+    return this.lastAuthFailure
+  }
+
+  /** Takes over the outcome of another shard's pipeline. `detail` is its `intervalSeconds` or `authFailure`. */
+  adoptForwardedOutcome(outcome: number, detail: number): void {
+    if (outcome === outcomes.UNAUTHORIZED) this.lastAuthFailure = detail
+    else if (outcomes.isSuccess(outcome)) this.lastIntervalSeconds = detail
   }
 
   /** Sets the time and reads the replica's state. Call before each request or batch of requests. */
@@ -267,7 +281,7 @@ export class AnnouncePipeline {
 
   /** Returns the text that tells the client of `request` why it failed. INVALID has none. */
   failureMessage(request: AnnounceRequest, outcome: number): string {
-    if (outcome === outcomes.UNAUTHORIZED) return AUTH_FAILURE_MESSAGES[this.authFailure]!
+    if (outcome === outcomes.UNAUTHORIZED) return AUTH_FAILURE_MESSAGES[this.lastAuthFailure]!
     if (outcome !== outcomes.DENIED_ADDRESS) return outcomes.FAILURE_MESSAGES[outcome]!
     const { address, addressAt, isIpv6 } = request
     const words = [...address.subarray(addressAt, addressAt + 4)]
@@ -295,11 +309,11 @@ export class AnnouncePipeline {
   /** Chooses the interval, and returns `outcome`. */
   private succeed({ words, at }: AnnounceRequest, outcome: number): number {
     let seconds = this.normalIntervalSeconds
-    if (isWebPeer(words[at]!)) this.intervalSeconds = this.webIntervalSeconds
+    if (isWebPeer(words[at]!)) this.lastIntervalSeconds = this.webIntervalSeconds
     else {
       if (outcome === SHED) seconds = Math.min(seconds, SHED_REANNOUNCE_SECONDS)
       else if (this.announcer.isClientLonely) seconds = this.lonelyPeers.intervalFor(words, at, seconds)
-      this.intervalSeconds = this.withJitter(seconds)
+      this.lastIntervalSeconds = this.withJitter(seconds)
     }
     return outcome
   }
@@ -315,7 +329,7 @@ export class AnnouncePipeline {
   }
 
   private unauthorized(reason: number): number {
-    this.authFailure = reason
+    this.lastAuthFailure = reason
     return this.deny(outcomes.UNAUTHORIZED)
   }
 

@@ -83,7 +83,7 @@ export function readAnnounceResponse(
   at: number,
 ): number {
   const outcome = response[RESPONSE_STATUS]!
-  pipeline.intervalSeconds = pipeline.authFailure = response[RESPONSE_DETAIL]!
+  pipeline.adoptForwardedOutcome(outcome, response[RESPONSE_DETAIL]!)
   if (!isSuccess(outcome)) return outcome
   const { announcer } = pipeline
   announcer.seeders = response[RESPONSE_SEEDERS]!

@@ -4,7 +4,11 @@
 // field is ignored, and BEP 41 options are read only if passkeys are enabled (passkeys.ts).
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
-import { MISSING_CREDENTIAL, PASSKEY_NOT_SENT_OVER_UDP } from '../../../announce/auth/rejections.ts'
+import {
+  AUTH_FAILURE_MESSAGES,
+  MISSING_CREDENTIAL,
+  PASSKEY_NOT_SENT_OVER_UDP,
+} from '../../../announce/auth/rejections.ts'
 import { ANNOUNCE_REQUEST, MULTICAST, SCRAPE_REQUEST, UDP } from '../../../announce/counts.ts'
 import * as outcomes from '../../../announce/outcomes.ts'
 import { AnnouncePipeline, type PipelineOptions } from '../../../announce/pipeline.ts'
@@ -386,8 +390,8 @@ export class PacketHandler {
     const { pipeline } = this
     if (outcomes.isTemporaryFailure(outcome) && outcome !== outcomes.CANNOT_STORE) return 0
     if (outcome === outcomes.INVALID) return this.writeError(outbox, transaction, TRUNCATED_MESSAGE)
-    if (pipeline.authFailure === MISSING_CREDENTIAL && !hasUrlData)
-      pipeline.authFailure = PASSKEY_NOT_SENT_OVER_UDP
+    if (outcome === outcomes.UNAUTHORIZED && pipeline.authFailure === MISSING_CREDENTIAL && !hasUrlData)
+      return this.writeError(outbox, transaction, AUTH_FAILURE_MESSAGES[PASSKEY_NOT_SENT_OVER_UDP]!)
     return this.writeError(outbox, transaction, pipeline.failureMessage(this.request, outcome))
   }
 
