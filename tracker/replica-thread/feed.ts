@@ -267,7 +267,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
       p.commitResultRing.publishToFrontEnd()
       if (!p.commitResultRing.clearSleepFlag()) continue
       if (p.wakeupEventFd >= 0) writeSync(p.wakeupEventFd, EVENTFD_INCREMENT)
-      else Atomics.notify(p.commitResultRing.controlWords, SLEEP_FLAG_WORD_INDEX)
+      else p.commitResultRing.wakeConsumer()
     }
   }
 
@@ -314,6 +314,4 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
 }
 
 const COMMIT_RESULT_CODES = { applied: APPLIED, refused: REFUSED, unknown: COMMIT_OUTCOME_UNKNOWN } as const
-/** Index of the shared 32-bit flag on which a front end sleeps while it waits for commit results. */
-const SLEEP_FLAG_WORD_INDEX = 32
 const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)

@@ -51,8 +51,7 @@ export class FakeFrontEnd {
     for (let completed = 0; completed < count; ) {
       if (this.replicaFailure !== null) throw this.replicaFailure
       this.commitResultRing.setFrontEndSleeping(true)
-      if (!this.commitResultRing.hasUnreadOutcome())
-        await Atomics.waitAsync(this.commitResultRing.controlWords, 32, 1, 1000).value
+      if (!this.commitResultRing.hasUnreadOutcome()) await this.commitResultRing.waitForWakeup(1000).value
       this.commitResultRing.setFrontEndSleeping(false)
       while (this.commitResultRing.readNextOutcome()) {
         out.push([

@@ -88,11 +88,11 @@ export class OutcomeRing {
     return this.ring.clearSleepFlag()
   }
 
-  /**
-   * The ring's shared control words. A front end on the event loop waits with `Atomics.waitAsync` on the
-   * sleep flag at index 32.
-   */
-  get controlWords(): Int32Array<SharedArrayBuffer> {
-    return this.ring.controlWords
+  waitForWakeup(timeoutMs: number) {
+    return this.ring.waitForWakeup(timeoutMs)
+  }
+
+  wakeConsumer(): void {
+    this.ring.wakeConsumer()
   }
 }

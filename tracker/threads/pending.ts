@@ -86,7 +86,7 @@ export class PendingChanges<P extends PendingCommit> {
       } else this.watchCommitResults(drain)
     }
     const wait = this.tryMarkAsleep()
-      ? Atomics.waitAsync(this.commitResultRing.controlWords, 32, 1, MAX_SLEEP_AWAITING_COMMIT_MS)
+      ? this.commitResultRing.waitForWakeup(MAX_SLEEP_AWAITING_COMMIT_MS)
       : null
     if (wait?.async) void wait.value.then(wake)
     else setImmediate(wake)

@@ -45,7 +45,7 @@ while (
     while (!commitResultRing.push(first, n, (first & 1) === 0 ? APPLIED : REFUSED))
       throw new Error('the ring buffer of commit results is full')
     commitResultRing.publishToFrontEnd()
-    if (commitResultRing.clearSleepFlag()) Atomics.notify(commitResultRing.controlWords, 32)
+    if (commitResultRing.clearSleepFlag()) commitResultRing.wakeConsumer()
   }
   const m = refreshRing.drain(refreshReadBuffer, 0, 7)
   for (let i = 0; i < m; i++) checksums[1] = (Math.imul(checksums[1]!, 31) + refreshReadBuffer[i]!) | 0

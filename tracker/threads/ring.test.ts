@@ -83,7 +83,7 @@ test('change records and refreshes reach a second thread, which reports a result
     if (busy || freed > before) continue
     outcomes.setFrontEndSleeping(true)
     if (!outcomes.hasUnreadOutcome()) {
-      const sleep = Atomics.waitAsync(outcomes.controlWords, 32, 1, 5)
+      const sleep = outcomes.waitForWakeup(5)
       if (sleep.async) await sleep.value
     }
     outcomes.setFrontEndSleeping(false)

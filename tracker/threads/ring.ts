@@ -101,6 +101,16 @@ export class WordRing {
     Atomics.store(this.controlWords, SLEEP_FLAG_WORD_INDEX, isSleeping ? 1 : 0)
   }
 
+  /** Consumer: waits for `wakeConsumer` or the timeout, unless the sleep flag is clear. */
+  waitForWakeup(timeoutMs?: number) {
+    return Atomics.waitAsync(this.controlWords, SLEEP_FLAG_WORD_INDEX, 1, timeoutMs)
+  }
+
+  /** Producer: ends the consumer's `waitForWakeup`. Call `clearSleepFlag` first. */
+  wakeConsumer(): void {
+    Atomics.notify(this.controlWords, SLEEP_FLAG_WORD_INDEX)
+  }
+
   /**
    * Producer: clears the sleep flag and returns true if it was set. The caller must then wake the consumer.
    */

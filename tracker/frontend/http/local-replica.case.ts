@@ -120,7 +120,7 @@ export class LocalReplica {
     this.swarmChangeRing.markRecordsRead(taken)
     this.commitResultRing.push(first, taken, this.commitResultToReport!)
     this.commitResultRing.publishToFrontEnd()
-    if (this.commitResultRing.clearSleepFlag()) Atomics.notify(this.commitResultRing.controlWords, 32)
+    if (this.commitResultRing.clearSleepFlag()) this.commitResultRing.wakeConsumer()
   }
 
   private async runApplyLoop(): Promise<void> {

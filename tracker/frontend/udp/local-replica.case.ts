@@ -111,7 +111,7 @@ export class LocalReplica {
       outcomes.publishToFrontEnd()
       if (!outcomes.clearSleepFlag()) return
       if (socketState.eventFd >= 0) writeSync(socketState.eventFd, EVENTFD_INCREMENT)
-      else Atomics.notify(outcomes.controlWords, 32)
+      else outcomes.wakeConsumer()
     })
     return busy
   }

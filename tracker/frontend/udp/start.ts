@@ -216,8 +216,8 @@ function wakeWorker(producer: FrontEndRingBuffers): void {
     writeSync(producer.wakeupEventFd, new Uint8Array(new BigUint64Array([1n]).buffer))
   else {
     const outcomes = new OutcomeRing(producer.commitResultRingBuffer)
-    Atomics.store(outcomes.controlWords, 32, 0)
-    Atomics.notify(outcomes.controlWords, 32)
+    outcomes.clearSleepFlag()
+    outcomes.wakeConsumer()
   }
 }
 

@@ -184,7 +184,7 @@ async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
       continue
     counts[WORKER_SLEEPS]!++
     const timeout = endMs < Infinity ? SHUTDOWN_POLL_MS : loop.suggestedSleepMs
-    const sleep = Atomics.waitAsync(outcomes.controlWords, 32, 1, timeout)
+    const sleep = outcomes.waitForWakeup(timeout)
     if (sleep.async) await sleep.value
     outcomes.setFrontEndSleeping(false)
   }

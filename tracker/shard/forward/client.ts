@@ -6,8 +6,6 @@ import type { ShardChannels } from '../transport/channels.ts'
 import type { ForwardQueue, ScrapeClient } from './queue.ts'
 import * as records from './records.ts'
 
-const SLEEP_FLAG_WORD_INDEX = 32
-
 export type SwarmCounts = { readonly seeders: number; readonly leechers: number; readonly completed: number }
 
 /** Takes a response record (records.ts), which is valid only during the call. */
@@ -96,7 +94,7 @@ export class ShardClient {
     queue.responseRing.setConsumerSleeping(true)
     // The forwarder sends no wakeup for a response that it published before the flag was set.
     if (queue.hasUnreadResponse) queue.responseRing.setConsumerSleeping(false)
-    const sleep = Atomics.waitAsync(queue.responseRing.controlWords, SLEEP_FLAG_WORD_INDEX, 1)
+    const sleep = queue.responseRing.waitForWakeup()
     if (sleep.async) void sleep.value.then(this.deliverResponses)
     else setImmediate(this.deliverResponses)
   }

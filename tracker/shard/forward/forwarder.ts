@@ -48,7 +48,6 @@ const MIN_INDEX_LIFETIME_MS = 5000
 const MAX_BATCH_REQUESTS = 1024
 /** A larger batch counts as several when the caller decides how long to pause. */
 const SMALL_BATCH_REQUESTS = 128
-const SLEEP_FLAG_WORD_INDEX = 32
 const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)
 
 /** A replica that takes batches of requests. */
@@ -325,7 +324,7 @@ export class Forwarder {
       queue.responseRing.publishToConsumer()
       if (!queue.sleepFlagRing.clearSleepFlag()) continue
       if (queue.wakeupEventFd >= 0) writeSync(queue.wakeupEventFd, EVENTFD_INCREMENT)
-      else Atomics.notify(queue.sleepFlagRing.controlWords, SLEEP_FLAG_WORD_INDEX)
+      else queue.sleepFlagRing.wakeConsumer()
     }
   }
 
