@@ -2,7 +2,7 @@
 // the config file, `--print-config` and shell completion. Runtime settings are defined in
 // lib/wire/agent/control.ts.
 
-import { type Option, type OptionTable, optionKeys } from '@skep/runtime/options/options.ts'
+import { type ConfigOf, type Options, type OptionTable, optionKeys } from '@skep/runtime/options/options.ts'
 import {
   ADDRESS,
   CONTACT,
@@ -21,7 +21,6 @@ import {
   OPTIONAL_INTERFACE,
   OPTIONAL_NAME,
   OPTIONAL_PROXY,
-  type OptionType,
   ORIGINS,
   optionalCountOption,
   PORT,
@@ -34,9 +33,7 @@ import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 
 /** The value of each option. `OPTIONS` gives its type and meaning. */
-export type AgentConfig = {
-  readonly [K in keyof typeof OPTIONS]: (typeof OPTIONS)[K]['type'] extends OptionType<infer T> ? T : never
-}
+export type AgentConfig = ConfigOf<typeof OPTIONS>
 
 const OPTION_GROUP_TITLES = {
   agent: 'General and storage',
@@ -412,7 +409,7 @@ const OPTIONS = {
     default: 'auto',
     description: 'Log format; auto means pretty on a terminal and json otherwise.',
   },
-} as const satisfies Record<string, Record<'type', unknown> & Omit<Option<unknown>, 'type'>>
+} as const satisfies Options
 
 export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
   options: OPTIONS,

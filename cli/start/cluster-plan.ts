@@ -4,9 +4,9 @@
 import { join } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import { formatOptionValue } from '@skep/runtime/options/manual.ts'
+import type { ConfigKey, TrackerConfig } from '@skep/tracker/config/options.ts'
 import { OPTIONS } from '@skep/tracker/config/options.ts'
 import { OPTION_TABLE, type ResolvedTrackerConfig } from '@skep/tracker/config/table.ts'
-import type { ConfigKey, TrackerConfig } from '@skep/tracker/config/types.ts'
 
 /** Port offset between consecutive replicas. */
 const PORT_OFFSET_PER_REPLICA = 10

@@ -22,9 +22,9 @@ import fc from 'fast-check'
 import * as v from 'valibot'
 import { requestTimeoutMsOf } from '../threads/timeouts.ts'
 import { renderConfigReference } from './manual.ts'
+import type { ConfigKey, TrackerConfig } from './options.ts'
 import { OPTIONS } from './options.ts'
 import { addConfigFlags, CONFIG_KEYS, OPTION_TABLE, resolveTrackerConfig } from './table.ts'
-import type { ConfigKey, TrackerConfig } from './types.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from './validation.ts'
 
 const completionScriptFor = (shell: string): string =>

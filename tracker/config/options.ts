@@ -2,6 +2,7 @@
 // docs/reference/configuration.md are all derived from it.
 
 import { availableParallelism } from 'node:os'
+import type { ConfigOf, Options } from '@skep/runtime/options/options.ts'
 import {
   ADDRESS,
   ADDRESSES,
@@ -21,7 +22,10 @@ import {
 } from '@skep/runtime/options/values.ts'
 import { isPublicUrl } from '@skep/wire/tracker/public-urls.ts'
 import { REPLICA_OPTIONS } from './replica-options.ts'
-import type { ConfigKey, OptionDefinitions } from './types.ts'
+
+/** A replica's effective configuration, after merging all sources. */
+export type TrackerConfig = ConfigOf<typeof OPTIONS>
+export type ConfigKey = keyof TrackerConfig
 
 /** Section headings of the help and the manual, in display order. */
 export const HELP_GROUPS = {
@@ -43,7 +47,7 @@ const GIB = 1024 * MIB
 /** Returns the default number of UDP workers. One core is reserved for the replica and main threads. */
 const defaultUdpWorkerCount = (): number => Math.max(1, Math.min(8, availableParallelism() - 1))
 
-export const OPTIONS: OptionDefinitions<ConfigKey> = {
+export const OPTIONS = {
   name: {
     flag: 'name',
     group: 'addresses',
@@ -323,4 +327,4 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     default: 'auto',
     description: 'Log format. auto uses pretty on a terminal and json otherwise.',
   },
-}
+} as const satisfies Options

@@ -7,9 +7,9 @@ import { join } from 'node:path'
 import { readConfigFile } from '@skep/runtime/options/flags.ts'
 import type { ConfigFileText } from '@skep/runtime/options/layers.ts'
 import { formatOptionValue } from '@skep/runtime/options/manual.ts'
+import type { ConfigKey, TrackerConfig } from './options.ts'
 import { OPTIONS } from './options.ts'
 import { type ConfigValueSources, OPTION_TABLE, type ResolvedTrackerConfig } from './table.ts'
-import type { ConfigKey, TrackerConfig } from './types.ts'
 
 const OVERRIDES_FILE_NAME = 'changed.json'
 const OVERRIDABLE_KEYS = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfies readonly ConfigKey[]

@@ -1,5 +1,6 @@
 // The replication and storage options. options.ts merges them into the full table.
 
+import type { Options } from '@skep/runtime/options/options.ts'
 import {
   byteSizeOption,
   choiceOption,
@@ -17,37 +18,12 @@ import {
   SWITCH,
 } from '@skep/runtime/options/values.ts'
 import { MAX_SHARDS } from '../swarm/slots/ring/ring.ts'
-import type { OptionDefinitions } from './types.ts'
 
 const DAY_MS = 86_400_000
 const MIB = 1024 * 1024
 const GIB = 1024 * MIB
 
-export const REPLICA_OPTIONS: OptionDefinitions<
-  | 'initialMembers'
-  | 'join'
-  | 'peersFile'
-  | 'shard'
-  | 'shardJoin'
-  | 'replicaPort'
-  | 'replicaHost'
-  | 'replicaAddress'
-  | 'learner'
-  | 'maxVoters'
-  | 'raiseClusterVersionAfterMs'
-  | 'preferHighest'
-  | 'keepaliveMs'
-  | 'consistency'
-  | 'allowFaults'
-  | 'dataDir'
-  | 'networkKeyFile'
-  | 'snapshotLogBytes'
-  | 'restoreFrom'
-  | 'backupDir'
-  | 'backupIntervalMs'
-  | 'maxBackupFiles'
-  | 'backupCredentials'
-> = {
+export const REPLICA_OPTIONS = {
   initialMembers: {
     flag: 'initial-members',
     group: 'replicas',
@@ -226,4 +202,4 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     description:
       'Include credentials in the backups to --backup-dir, so that passkeys, client keys and tokens stay valid after a restore.',
   },
-}
+} as const satisfies Options

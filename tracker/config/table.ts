@@ -5,8 +5,8 @@ import type { Command } from '@skep/runtime/command.ts'
 import * as flags from '@skep/runtime/options/flags.ts'
 import type * as layers from '@skep/runtime/options/layers.ts'
 import { type OptionTable, optionKeys } from '@skep/runtime/options/options.ts'
+import type { ConfigKey, TrackerConfig } from './options.ts'
 import { HELP_GROUPS, OPTIONS } from './options.ts'
-import type { ConfigKey, TrackerConfig } from './types.ts'
 import { optionConflictError } from './validation.ts'
 
 export const OPTION_TABLE: OptionTable<TrackerConfig> = {

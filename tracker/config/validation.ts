@@ -1,7 +1,7 @@
 // Validates combinations of options that are individually valid but contradict each other.
 
+import type { TrackerConfig } from './options.ts'
 import { OPTIONS } from './options.ts'
-import type { TrackerConfig } from './types.ts'
 
 /** Returns a message for the first conflict between options, or null if there is none. */
 export function optionConflictError(config: TrackerConfig): string | null {

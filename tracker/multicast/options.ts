@@ -12,8 +12,8 @@ import {
   PORT,
 } from '@skep/runtime/options/values.ts'
 import { DISCOVERY_GROUP_4, DISCOVERY_GROUP_6, DISCOVERY_PORT } from '@skep/wire/tracker/discovery.ts'
+import type { TrackerConfig } from '../config/options.ts'
 import { OPTIONS as TRACKER } from '../config/options.ts'
-import type { TrackerConfig } from '../config/types.ts'
 
 /** The difference between the port numbers of consecutive replicas in `skep start --replicas`. */
 const PORT_STEP_BETWEEN_REPLICAS = 10

@@ -361,7 +361,7 @@ function handleConfigurationChange(parts: MemberComponents, confState: ConfState
 const NULL_TRANSPORT = {
   send() {},
   sendBatch: () => false,
-  sendBatchVerdict() {},
+  sendBatchRejection() {},
   sendKeepalive() {},
   flush() {},
 }

@@ -2,7 +2,7 @@
 // responses, and the events that the replica thread emits.
 
 import type { MessagePort } from 'node:worker_threads'
-import type { TrackerConfig } from '../config/types.ts'
+import type { TrackerConfig } from '../config/options.ts'
 import type { ShardFrontEnds } from '../shard/forward/network.ts'
 import type { StoreBuffers, TableLimits } from '../swarm/table/layout.ts'
 import type { Settings } from '../swarm/table/settings.ts'

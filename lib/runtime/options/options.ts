@@ -19,6 +19,14 @@ export type Option<T> = {
   readonly description: string
 }
 
+/** Options by name, for `satisfies`. `OptionTable` checks each default against its type. */
+export type Options = Record<string, Record<'type', unknown> & Omit<Option<unknown>, 'type'>>
+
+/** The configuration that a set of options describes: the value of each option, by name. */
+export type ConfigOf<O extends Options> = {
+  readonly [K in keyof O]: O[K]['type'] extends OptionType<infer T> ? T : never
+}
+
 export type Key<C> = keyof C & string
 
 export type OptionTable<C> = {

@@ -17,8 +17,8 @@ import {
 } from '../../admin/keys/network-key.ts'
 import { tokenSourceOf } from '../../admin/keys/token-file.ts'
 import { otherReplicaUrls } from '../../config/known-replicas.ts'
+import type { TrackerConfig } from '../../config/options.ts'
 import type { ResolvedTrackerConfig } from '../../config/table.ts'
-import type { TrackerConfig } from '../../config/types.ts'
 
 const TOKEN_HINT =
   "Set --data-dir to the replica's data directory, --network-key-file to its key, or --token-file to a token"

@@ -11,7 +11,7 @@ import { type Member, State, type StatusResponse } from '@skep/wire/proto/gen/sk
 import { describeHealth, type Health, healthOf } from '@skep/wire/tracker/health.ts'
 import type { ClusterClient } from '../../admin/client/client.ts'
 import { networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
-import type { TrackerConfig } from '../../config/types.ts'
+import type { TrackerConfig } from '../../config/options.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import { httpConnectionsWithinFileLimit } from '../../threads/open-files.ts'
 import {

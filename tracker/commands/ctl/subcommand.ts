@@ -11,8 +11,8 @@ import { type ClusterClient, clusterClient } from '../../admin/client/client.ts'
 import { parseFallbackUrls } from '../../admin/client/failover.ts'
 import { httpsOptionsForCa } from '../../admin/client/tls-options.ts'
 import { otherReplicaUrls } from '../../config/known-replicas.ts'
+import type { ConfigKey, TrackerConfig } from '../../config/options.ts'
 import { resolveTrackerConfig } from '../../config/table.ts'
-import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { connectionFailure, credentialsOf, locateTracker } from './connection.ts'
 
 /** The configuration keys that every subcommand needs to contact a running replica. */

@@ -9,7 +9,7 @@ import { readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatMilliseconds } from '@skep/runtime/options/values.ts'
-import type { TrackerConfig } from '../../config/types.ts'
+import type { TrackerConfig } from '../../config/options.ts'
 import { writeBackup } from '../../replica/snapshot/backup-file.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 

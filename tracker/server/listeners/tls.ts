@@ -2,7 +2,7 @@
 
 import type { Logger } from '@skep/runtime/log.ts'
 import { openCertificate, type WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
-import type { TrackerConfig } from '../../config/types.ts'
+import type { TrackerConfig } from '../../config/options.ts'
 
 /** The TLS mode, certificate and HSTS setting that the HTTP port and the control API use. */
 export type PublicTlsSettings = {

@@ -4,7 +4,7 @@
 import type { Logger } from '@skep/runtime/log.ts'
 import { keyWarnings } from '../../admin/keys/key-warnings.ts'
 import { readOrGenerateNetworkKey, WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
-import type { TrackerConfig } from '../../config/types.ts'
+import type { TrackerConfig } from '../../config/options.ts'
 import { prepareDataDir } from '../../replica-thread/data-dir.ts'
 import { ReplicaFailed } from '../../replica-thread/handle.ts'
 

@@ -5,7 +5,7 @@ import type { Instance } from '@skep/runtime/instances.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import { networkKeyPath } from '../../admin/keys/network-key.ts'
-import type { TrackerConfig } from '../../config/types.ts'
+import type { TrackerConfig } from '../../config/options.ts'
 import type { AnnounceListeners } from './base-services.ts'
 
 /** Returns the replica's entry. `announce` is missing until the replica has opened those ports. */

@@ -10,7 +10,7 @@ import {
   type KnownReplica,
   readKnownReplicas,
 } from '../../config/known-replicas.ts'
-import type { TrackerConfig } from '../../config/types.ts'
+import type { TrackerConfig } from '../../config/options.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 
