@@ -12,7 +12,7 @@ export const VERSION: string = JSON.parse(readFileSync(join(ROOT, 'package.json'
 /** Each file that repeats the version, with a pattern for the text that precedes the version. */
 const PREFIX_BY_FILE: Readonly<Record<string, RegExp>> = {
   Dockerfile: /^ARG VERSION=/,
-  'README.md': /\*\*Status:\*\* version |^ {2}Skep /,
+  'README.md': /\*\*Status:\*\* version /,
   'charts/skep/Chart.yaml': /^version: |^appVersion: /,
   'charts/skep-csi/Chart.yaml': /^version: |^appVersion: /,
   'docs/getting-started/quickstart.md': /^ {2}Skep /,
