@@ -26,7 +26,7 @@ Runs the *.test.ts files, and prints the failures and the totals.
 REWRITE=1 updates the expected output of data-driven cases. With CI=true, a skipped test fails.
 Exit codes: 0 passed, 1 failed or nothing selected, 64 wrong usage.`
 const ISOLATING_MODULES =
-  /^(node:(net|tls|http|http2|dgram|dns|child_process|worker_threads|cluster)|koffi|classic-level|pino)$/
+  /^(node:(net|tls|http|http2|dgram|dns|child_process|worker_threads|cluster)|lib\/native\/koffi\.ts|classic-level|pino)$/
 /** Timeout per test. A test that takes longer is assumed to hang. */
 const TEST_TIMEOUT_MS = 400_000
 /** A run is aborted after this long without an event. A timed-out test can keep its process alive. */

@@ -88,6 +88,27 @@ for (const [program, layers] of Object.entries(LAYERS))
     )
   })
 
+test('only lib/native uses Koffi and the private state of sockets', () => {
+  const usesThem = /['"]koff[i]['"/]|\b_handl[e]\b|state symbo[l]/
+  const manifests = projectFiles('**/package.json').map((path) => ({
+    path,
+    text: readFileSync(join(ROOT, path), 'utf8'),
+  }))
+  assert.deepEqual(
+    [...sourceFiles, ...manifests].filter(({ text }) => usesThem.test(text)).map(({ path }) => path),
+    [
+      'lib/native/koffi.ts',
+      'lib/native/node-sockets.test.ts',
+      'lib/native/node-sockets.ts',
+      // The list of packages that stay outside the bundle.
+      'tools/bundle.ts',
+      'lib/native/package.json',
+      // `allowScripts`
+      'package.json',
+    ],
+  )
+})
+
 test('there are no import cycles between folders', () => {
   assert.ok(importEdges.length > 1000, `only ${importEdges.length} imports were found`)
   const byFolder = Map.groupBy(

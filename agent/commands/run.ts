@@ -4,6 +4,7 @@
 import { resolve } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
+import { trimHeap } from '@skep/native/memory.ts'
 import { ExitError, newCommand } from '@skep/runtime/command.ts'
 import {
   INTERNAL,
@@ -31,7 +32,6 @@ import {
   colocatedTrackerApiUrls,
 } from '../startup/options.ts'
 import { PortInUseError } from '../startup/ports.ts'
-import { bindMallocTrim } from '../storage/fs/native.ts'
 import { agentInstanceOf } from './connection-options.ts'
 
 /** Shutdown timeout in milliseconds. It covers the `stopped` announces of a large library on a slow CPU. */
@@ -78,7 +78,7 @@ export async function runAgent(args: string[]): Promise<number> {
     registerInstance(agentInstanceOf(config.dataDir, endpoints.control), log)
     log.info({ ...endpoints, pid: process.pid }, 'ready')
     collectGarbageAfterStartup()
-    setInterval(bindMallocTrim(), TRIM_INTERVAL_MS).unref()
+    setInterval(trimHeap, TRIM_INTERVAL_MS).unref()
     // Build the pairing instructions for the IPC message that tells `skep start` that the agent is ready.
     const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)
     const dataDirFlags = isDefaultDataDir ? [] : ['--data-dir', config.dataDir]

@@ -2,13 +2,11 @@
 // Binding to the interface's address is not enough, because Linux routes by destination.
 
 import { networkInterfaces } from 'node:os'
+import { requireNativeCalls } from '@skep/native/koffi.ts'
+import { interfaceIndexOf, trySetOption } from '@skep/native/sockets.ts'
 import { UsageError } from '@skep/runtime/command.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
-import { loadFfiLibrary } from '../storage/fs/native.ts'
 
-const SOL_SOCKET = 1
-/** The socket option that is like SO_BINDTODEVICE, but takes the interface's index. */
-const SO_BINDTOIFINDEX = 62
 /** Linux gives loopback this index in every network namespace. */
 const LOOPBACK_INDEX = 1
 
@@ -22,21 +20,11 @@ export class BoundInterface {
   private index = 0
   /** The interface's addresses, without IPv6 link-local ones. Empty while it is down. */
   private addresses: readonly string[] = []
-  private readonly readIndex: () => number
-  private readonly bindToIndex: (fd: number, index: number) => boolean
 
-  /** Throws a `UsageError` if the platform is not Linux. The interface need not exist yet. */
+  /** Throws a `UsageError` without native calls. The interface need not exist yet. */
   constructor(name: string) {
-    const ffi = loadFfiLibrary()
-    if (ffi === null)
-      throw new UsageError('--bind-interface needs Linux; use --proxy or the kill switch of your VPN instead')
-    const nameToIndex = ffi.bindCFunction('uint32_t if_nametoindex(uintptr_t name)')
-    const setOption = ffi.bindCFunction('int setsockopt(int, int, int, uintptr_t value, uint32_t length)')
-    const [cName, value] = [Buffer.from(`${name}\0`), new Int32Array(new ArrayBuffer(4))]
+    requireNativeCalls('--bind-interface (unlike --proxy or the kill switch of a VPN)', UsageError)
     this.name = name
-    this.readIndex = () => nameToIndex(ffi.addressOf(cName))
-    this.bindToIndex = (fd, index) =>
-      setOption(fd, SOL_SOCKET, SO_BINDTOIFINDEX, ffi.addressOf(value.fill(index)), value.byteLength) === 0
     this.refresh()
   }
 
@@ -54,7 +42,7 @@ export class BoundInterface {
       // The process has run out of file descriptors. The next call tries again.
       return false
     }
-    this.index = this.readIndex()
+    this.index = interfaceIndexOf(this.name)
     this.addresses = this.index === 0 ? [] : addresses.filter((address) => !/^fe80:/.test(address)).sort()
     if (!this.isUp) this.index = 0
     return before !== `${this.index} ${this.addresses}`
@@ -68,15 +56,18 @@ export class BoundInterface {
   }
 
   /**
-   * Binds a socket to the interface. `address` is its local or remote address. Throws if the kernel refuses.
+   * Binds a socket to the interface. `address` is its local or remote address. Throws if the kernel refuses,
+   * or if `fd` is null because Node.js does not reveal it.
    *
    * The socket is bound to loopback instead if `address` is a loopback address, or if the interface has no
    * address in that family. It then keeps its port, but nothing that it sends leaves the machine. Otherwise
    * the kernel would take the source address from another interface, and reveal it.
    */
-  bindSocket(fd: number, address: string, isDualStack = false): void {
+  bindSocket(fd: number | null, address: string, isDualStack = false): void {
+    if (fd === null)
+      throw new Error(`--bind-interface does not support Node.js ${process.version}; upgrade Skep`)
     const isUsable = !isLoopback(address) && (isDualStack ? this.isUp : this.hasFamilyOf(address))
-    if (!this.bindToIndex(fd, isUsable ? this.index : LOOPBACK_INDEX))
+    if (!trySetOption(fd, 'SO_BINDTOIFINDEX', isUsable ? this.index : LOOPBACK_INDEX))
       throw new Error(`cannot bind a socket to ${this.name}: --bind-interface needs Linux 5.7 or later`)
   }
 

@@ -8,6 +8,7 @@ import { once } from 'node:events'
 import { type AgentOptions, type ClientRequestArgs, Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import { BoundSocket, connect, isIP, type OnReadOpts, type Server, Socket } from 'node:net'
+import { descriptorOf } from '@skep/native/node-sockets.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import type { Blocklist } from './blocklist.ts'
 import { type BoundInterface, isLoopback } from './bound-interface.ts'
@@ -254,7 +255,7 @@ export class Network {
     socket.on('error', () => {})
     try {
       socket.bindSync({ address, port })
-      this.boundInterface?.bindSocket(fileDescriptorOf(socket), address)
+      this.boundInterface?.bindSocket(descriptorOf(socket), address)
       return socket
     } catch (error) {
       socket.close()
@@ -267,11 +268,3 @@ export const LOOPBACK_ADDRESSES = { 4: '127.0.0.1', 6: '::1' } as const
 
 /** The network without an interface, a proxy or a blocklist. It is the default in tests. */
 export const DIRECT_NETWORK = new Network()
-
-/**
- * Returns a UDP socket's file descriptor, which Node keeps in private state. Returns -1 if it is not there.
- */
-export function fileDescriptorOf(socket: DgramSocket): number {
-  const key = Object.getOwnPropertySymbols(socket).find(({ description }) => description === 'state symbol')
-  return (Reflect.get(socket, key!) as { handle?: { fd?: number } } | undefined)?.handle?.fd ?? -1
-}

@@ -2,9 +2,10 @@
 // The sockets are replaced when the port or the bound interface changes, so users keep only the `UdpPort`.
 
 import { Socket } from 'node:dgram'
+import { descriptorOf } from '@skep/native/node-sockets.ts'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { loadNativeUdp, type NativeUdp } from './native-udp.ts'
-import { fileDescriptorOf, type Network } from './network.ts'
+import { NativeUdp } from './native-udp.ts'
+import type { Network } from './network.ts'
 import type { UdpSocket } from './socks.ts'
 
 /** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
@@ -29,7 +30,7 @@ export class UdpPort {
   private socketsByFamily = new Map<4 | 6, UdpSocket>()
   private bufferBytes: number | null = null
   private native: NativeUdp | null = null
-  /** The file descriptors of the open sockets, except a proxied one. */
+  /** The file descriptors of the open sockets, once direct system calls are in use. */
   private readonly descriptors = new Map<UdpSocket, number>()
 
   /**
@@ -81,11 +82,16 @@ export class UdpPort {
     socket.send(Buffer.from(bytes), port, address)
   }
 
-  /** Switches to direct system calls, and requests this size for the sockets' send and receive buffers. */
+  /** Switches to direct system calls if possible, and requests this size for the sockets' buffers. */
   prepareForBulkTraffic(bytes: number): void {
-    this.native ??= loadNativeUdp()
     this.bufferBytes = bytes
-    for (const socket of this.sockets) requestBufferSizes(socket, bytes)
+    for (const socket of this.sockets) {
+      requestBufferSizes(socket, bytes)
+      const fd = descriptorOf(socket)
+      if (fd === null) continue
+      this.descriptors.set(socket, fd)
+      this.native ??= new NativeUdp()
+    }
   }
 
   /** Moves to another port. Throws and keeps the current port if the new one cannot be bound. */
@@ -137,7 +143,6 @@ export class UdpPort {
     else {
       this.closeSockets()
       this.socketsByFamily = opened
-      for (const socket of this.sockets) this.descriptors.set(socket, fileDescriptorOf(socket))
       this.port = boundPort
       if (this.bufferBytes !== null) this.prepareForBulkTraffic(this.bufferBytes)
     }

@@ -50,8 +50,6 @@ export async function openSharedServices(
       : await loadAnnounceSigner(config.clientKeyFile, true)
   await trustCaFile(config.ca)
   const preallocate = config.allocation === 'full' ? createPreallocator() : null
-  if (config.allocation === 'full' && preallocate === null)
-    log.warn('--allocation full needs Linux; using sparse files')
   const disk = new SharedDiskResources({
     rehashCompletedFiles: config.recheck === 'all',
     preallocate,

@@ -5,6 +5,7 @@ import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { hasNativeCalls, requireNativeCalls } from '@skep/native/koffi.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { openDgram } from './dgram.ts'
 import { openMmsg } from './mmsg.ts'
@@ -82,10 +83,9 @@ export async function openSources(
   const perAddress = Math.floor(sources.length / distinct.length)
   const all = distinct.flatMap((source) => Array.from({ length: perAddress }, () => source))
   const settings = { target, sourceAddresses: all, maxResponseBytes: options.maxResponseBytes }
-  const fast = options.engine === 'dgram' ? undefined : openMmsg(settings)
-  if (fast === undefined && options.engine === 'mmsg')
-    throw new TargetError('batched system calls need Linux and the koffi package; omit --engine')
-  const sockets = fast ?? (await openDgram(settings))
+  if (options.engine === 'mmsg') requireNativeCalls('--engine mmsg', TargetError)
+  const sockets =
+    options.engine !== 'dgram' && hasNativeCalls() ? openMmsg(settings) : await openDgram(settings)
   const sourceAddressBytes = distinct.map(
     (source) => parseIPv4(source) ?? parseIPv6(source) ?? new Uint8Array(4),
   )

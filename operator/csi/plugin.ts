@@ -9,6 +9,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { Code, ConnectError, type Interceptor, type ServiceImpl } from '@connectrpc/connect'
 import { connectNodeAdapter } from '@connectrpc/connect-node'
+import { requireNativeCalls } from '@skep/native/koffi.ts'
+import { UsageError } from '@skep/runtime/command.ts'
 import { printErrorLines } from '@skep/runtime/errors.ts'
 import { OK, USAGE } from '@skep/runtime/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
@@ -41,6 +43,7 @@ export async function csiPluginCommand(args: string[]): Promise<number> {
     printErrorLines('operator csi-plugin requires --node, --host-path and --kubelet-dir')
     return USAGE
   }
+  requireNativeCalls('operator csi-plugin', UsageError)
   const log = openLogger({ level: 'info', format: 'json', name: node })
   const nodeService = createNodeService(node, join(hostPath, 'datasets'), log)
   const handler = connectNodeAdapter({

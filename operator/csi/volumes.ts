@@ -22,8 +22,8 @@ import {
   statSync,
 } from 'node:fs'
 import { join, relative } from 'node:path'
+import { mountReadOnly, unmount } from '@skep/native/mount.ts'
 import { ExitError } from '@skep/runtime/command.ts'
-import { mountReadOnly, unmount } from './mount.ts'
 
 /** Holds a volume while it is being created or deleted. */
 const INCOMPLETE_DIR = 'incomplete'

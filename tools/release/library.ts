@@ -69,7 +69,10 @@ function compileDeclarations(outDir: string): void {
     ...{ declaration: true, emitDeclarationOnly: true, stripInternal: true },
     // The compiler emits nothing for a module that it finds through node_modules.
     paths: Object.fromEntries(
-      ['wire', 'runtime', 'raft'].map((name) => [`@skep/${name}/*`, [join(ROOT, 'lib', name, '*')]]),
+      ['wire', 'runtime', 'raft', 'native'].map((name) => [
+        `@skep/${name}/*`,
+        [join(ROOT, 'lib', name, '*')],
+      ]),
     ),
     typeRoots: [join(ROOT, 'node_modules/@types')],
   }

@@ -13,7 +13,7 @@ export const OPTION_TABLE: OptionTable<TrackerConfig> = {
   options: OPTIONS,
   groups: HELP_GROUPS,
   prefix: 'SKEP',
-  otherVariables: ['SKEP_CONFIG', 'SKEP_TOKEN', 'SKEP_AGENT'],
+  otherVariables: ['SKEP_CONFIG', 'SKEP_TOKEN', 'SKEP_AGENT', 'SKEP_NO_NATIVE'],
   otherSections: ['agent'],
   programs: 'skep tracker and skep start',
   common: [

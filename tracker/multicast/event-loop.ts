@@ -4,7 +4,7 @@
 
 import { closeSync } from 'node:fs'
 import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
-import { createEventFd, Poller, signalEventFd } from '../frontend/udp/socket/mmsg.ts'
+import { createEventFd, Poller, signalEventFd } from '@skep/native/poll.ts'
 import type { Relay } from './relay.ts'
 
 /** Poll timeout. It bounds the exit delay of a process that ends without calling `stop`. */
@@ -47,7 +47,7 @@ export class RelayLoop {
         for (const relay of this.relays) if (!this.relaysForNextIteration.includes(relay)) relay.close()
         this.relays = this.relaysForNextIteration
         poller = new Poller(
-          this.relays.flatMap(({ sockets }) => sockets),
+          this.relays.flatMap(({ sockets }) => sockets.map(({ fd }) => fd)),
           this.wakeupEventFd,
         )
       }

@@ -3,6 +3,8 @@
 
 import { readFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
+import { interfaceIndexOf } from '@skep/native/sockets.ts'
 import type { Endpoint } from '@skep/runtime/options/values.ts'
 
 export type InterfaceAddress = { readonly address: string; readonly prefixLength: number }
@@ -13,8 +15,6 @@ export type NetworkInterface = {
   readonly index: number
   readonly addresses: readonly InterfaceAddress[]
 }
-
-const nativeLibc = await import('../threads/libc.ts').catch(() => null)
 
 /** Interval at which the network interfaces are checked for changes. */
 const INTERFACE_POLL_INTERVAL_MS = 2000
@@ -30,7 +30,7 @@ export function listMulticastInterfaces(names: readonly string[]): NetworkInterf
     const found = all[name]
     if (found === undefined) return []
     const scope = found.find(({ scopeid }) => (scopeid ?? 0) > 0)?.scopeid ?? 0
-    const index = (nativeLibc?.interfaceIndex(name) as number | undefined) ?? scope
+    const index = hasNativeCalls() ? interfaceIndexOf(name) : scope
     const addresses = found.map(({ address, cidr }) => ({
       address,
       prefixLength: Number(cidr?.split('/')[1] ?? (address.includes(':') ? 128 : 32)),

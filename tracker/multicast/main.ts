@@ -1,6 +1,7 @@
 // Implements `skep multicast`, a sidecar that connects a replica to its local network. Clients send requests
 // to a well-known multicast group, and the cluster's leader responds.
 
+import { requireNativeCalls } from '@skep/native/koffi.ts'
 import { newCommand } from '@skep/runtime/command.ts'
 import { OK, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
 import { openLogger } from '@skep/runtime/log.ts'
@@ -37,12 +38,14 @@ export async function multicastCommand(args: string[]): Promise<number> {
     proxyServer.stop()
     return await forceExitIfFileReadHangs(OK)
   }
-  const native = await import('./sidecar.ts').catch((error: Error) => error)
-  if (native instanceof Error) {
-    log.fatal(`the sidecar needs Linux: ${native.message}`)
+  try {
+    requireNativeCalls('the multicast sidecar')
+  } catch (error) {
+    log.fatal((error as Error).message)
     return UNAVAILABLE
   }
-  const sidecar = new native.Sidecar(config, log)
+  const { Sidecar } = await import('./sidecar.ts')
+  const sidecar = new Sidecar(config, log)
   try {
     await sidecar.startHealthServer()
   } catch (error) {

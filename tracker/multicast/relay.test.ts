@@ -4,6 +4,8 @@ import assert from 'node:assert/strict'
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
+import { SystemClocks } from '@skep/native/process.ts'
 import { ProxyHeader, SPP_BYTES, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import { decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
 import {
@@ -14,10 +16,12 @@ import {
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { newSidecarEventCounts } from './counters.ts'
 import { deriveSidecarKey } from './encryption.ts'
+import { RelayLoop } from './event-loop.ts'
+import { ClusterMessageBuilder } from './presence.ts'
+import { Relay } from './relay.ts'
 import type { ReplicaState } from './replica-state.ts'
 
-const relayModuleOrError = await import('./relay.ts').catch((error: Error) => error)
-const skip = relayModuleOrError instanceof Error && `ffi: ${relayModuleOrError.message}`
+const skip = !hasNativeCalls() && 'ffi: native calls are unavailable'
 
 const LOOPBACK_INTERFACE = {
   name: 'lo',
@@ -51,10 +55,6 @@ async function bindUdpSocket(address: string): Promise<Socket> {
 
 /** Creates a relay and a loopback client. `replica` handles each forwarded request. */
 async function startRelayWithFakeReplica(replica: (forwarded: ForwardedRequest) => void) {
-  const { Relay } = relayModuleOrError as typeof import('./relay.ts')
-  const { RelayLoop } = await import('./event-loop.ts')
-  const { ClusterMessageBuilder } = await import('./presence.ts')
-  const { SystemClocks } = await import('./sockets.ts')
   const port = await bindUdpSocket('127.0.0.1')
   port.on('message', (bytes, from) => {
     const header = new ProxyHeader()

@@ -2,6 +2,8 @@
 // unicast. The replica decides whether to respond, so that at most one replica does. Datagrams from off-link
 // senders are dropped. The request path does not allocate.
 
+import type { SystemClocks } from '@skep/native/process.ts'
+import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { Endpoint } from '@skep/runtime/options/values.ts'
 import { isMapped, mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import {
@@ -15,19 +17,12 @@ import { CONNECT, CONNECT_BYTES, encodeRequest } from '@skep/wire/tracker/udp-tr
 import { looksLikeRequest } from '../frontend/udp/protocol/request-queue.ts'
 import type { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
 import { CidrSet } from '../frontend/udp/socket/networks.ts'
-import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'
 import type { SidecarEventCounts } from './counters.ts'
 import type { NetworkInterface } from './links.ts'
 import type { ClusterMessageBuilder } from './presence.ts'
 import { QueryRateLimiter } from './rate-limit.ts'
 import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './replica-connection.ts'
-import {
-  datagramAgeMs,
-  openMulticastBatchSocket,
-  SocketError,
-  type SystemClocks,
-  writeSockaddr,
-} from './sockets.ts'
+import { datagramAgeMs, openMulticastBatchSocket, SocketError, writeEndpoint } from './sockets.ts'
 
 /** Destination port in the PROXY header that marks a connect request as sent for a discovery query. */
 const PORT_MARKING_DISCOVERY_QUERY = 0
@@ -279,7 +274,7 @@ export class Relay {
       const announcement = clusterMessageBuilder.encodeAnnouncement(systemClocks.monotonicMs)
       if (announcement === null) return
       const { outbox } = socket
-      writeSockaddr(outbox.recipients, 0, groupEndpoint, this.networkInterface.index)
+      writeEndpoint(outbox.recipients, 0, groupEndpoint, this.networkInterface.index)
       outbox.bytes.set(announcement)
       outbox.lengths[2] = announcement.length
       outbox.queuedCount = 1

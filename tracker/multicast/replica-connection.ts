@@ -2,6 +2,7 @@
 // request gets a PROXY v2 header with its source, destination and arrival time. The SPP header of the
 // response repeats the addresses, so no state is kept here. Datagrams from any other sender are ignored.
 
+import { AF_INET, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { Endpoint } from '@skep/runtime/options/values.ts'
 import {
   MAX_PROXY_V2_BYTES,
@@ -13,8 +14,8 @@ import {
 } from '@skep/wire/net/proxy-header.ts'
 import { CONNECT_BYTES, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import type { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
-import { AF_INET, MAX_DATAGRAM_BYTES, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'
-import { openReplicaSocket, writeSockaddr } from './sockets.ts'
+import { MAX_DATAGRAM_BYTES } from '../frontend/udp/socket/slots.ts'
+import { openReplicaSocket, writeEndpoint } from './sockets.ts'
 
 /** Maximum response size, which is the upper limit of `--udp-max-response-size`. */
 export const MAX_RESPONSE_BYTES = 1472
@@ -33,7 +34,7 @@ export class ReplicaUpstream {
   private lastResponseAtMs = Number.NEGATIVE_INFINITY
 
   constructor(replica: Endpoint) {
-    writeSockaddr(this.replicaAddressWords, 0, replica)
+    writeEndpoint(this.replicaAddressWords, 0, replica)
     this.socket = openReplicaSocket(
       replica,
       MAX_DATAGRAM_BYTES + MAX_PROXY_V2_BYTES,

@@ -3,6 +3,7 @@
 // replica, and leaves them if the replica rejects its key.
 
 import type { Server } from 'node:http'
+import { SystemClocks } from '@skep/native/process.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { startProbeServer } from '@skep/runtime/probe-server.ts'
 import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
@@ -17,7 +18,6 @@ import type { MulticastConfig } from './options.ts'
 import { ClusterMessageBuilder } from './presence.ts'
 import { Relay } from './relay.ts'
 import { ReplicaStatePoller } from './replica-state.ts'
-import { SystemClocks } from './sockets.ts'
 
 /** Interval between replica probes and neighbor announcements. */
 const PROBE_AND_ANNOUNCE_INTERVAL_MS = 2000

@@ -17,6 +17,7 @@ import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { residentMemoryRanges } from '../swarm/snapshot/snapshot.ts'
 import type { StoreBuffers } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
+import { keepInHugePages } from '../threads/huge-pages.ts'
 import { SharedReplicaState } from '../threads/state.ts'
 import type { ReplicaCommands } from './commands.ts'
 import type {
@@ -142,7 +143,7 @@ export const openReplica = async ({
     ended.resolve()
   })
   const swarmTableBuffers = await opened.promise
-  await useHugePages(swarmTableBuffers, ended.promise)
+  useHugePages(swarmTableBuffers, ended.promise)
   return {
     swarmTableBuffers,
     /** Resolves when the replica first becomes able to serve announces. */
@@ -203,10 +204,9 @@ const createCommandMethods = (remote: Remote, control: SharedReplicaState) => ({
 })
 
 /** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
-async function useHugePages(buffers: StoreBuffers, ended: Promise<void>): Promise<void> {
-  const native = await import('../threads/huge-pages.ts').catch(() => null)
+function useHugePages(buffers: StoreBuffers, ended: Promise<void>): void {
   const store = new Store(buffers)
-  if (native !== null) void ended.then(native.keepInHugePages(() => residentMemoryRanges(store)))
+  void ended.then(keepInHugePages(() => residentMemoryRanges(store)))
 }
 
 type Send = (

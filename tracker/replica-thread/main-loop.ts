@@ -1,6 +1,7 @@
 // Main loop of the replica thread. Drives the member and the membership controller, sleeps when idle, and
 // publishes the serving state to the front ends.
 
+import { releaseZeroPages } from '@skep/native/memory.ts'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import { runEventLoop } from '../replica/event-loop.ts'
 import { encodeIdentity } from '../replica/membership/bootstrap/decide.ts'
@@ -225,13 +226,11 @@ export class MainLoop implements MainLoopState {
    * Returns to the OS the memory that the swarm table's index no longer uses after growing. This must run on
    * this thread, which is the table's only writer.
    */
-  private async releaseUnusedIndexMemory(): Promise<void> {
-    const { swarmTable } = this.components
-    if (retiredIndexMemory(swarmTable).byteLength <= this.releasedIndexBytes) return
-    const native = await import('../threads/release-memory.ts').catch(() => null)
-    const zeros = retiredIndexMemory(swarmTable)
+  private releaseUnusedIndexMemory(): void {
+    const zeros = retiredIndexMemory(this.components.swarmTable)
+    if (zeros.byteLength <= this.releasedIndexBytes) return
     this.releasedIndexBytes = zeros.byteLength
-    native?.releaseZeroPages(zeros)
+    releaseZeroPages(zeros)
   }
 
   private scheduleLogFlush(): void {
@@ -244,7 +243,7 @@ export class MainLoop implements MainLoopState {
   private flushLogAndReleaseMemory(): void {
     const { log, swarmTable, identity } = this.components
     this.scheduleLogFlush()
-    void this.releaseUnusedIndexMemory()
+    this.releaseUnusedIndexMemory()
     if (log.writeFailure !== null) return
     void log.flush().catch(() => {})
     if (swarmTable.clusterVersion <= this.storedClusterVersion) return

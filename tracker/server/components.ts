@@ -8,7 +8,7 @@ import { formatBytes, formatEndpoint } from '@skep/runtime/options/values.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation.ts'
-import { createEventFd, SOCKET_BUFFER_BYTES, type UdpWorkers } from '../frontend/udp/start.ts'
+import { createWakeupEventFd, SOCKET_BUFFER_BYTES, type UdpWorkers } from '../frontend/udp/start.ts'
 import { parseMemberAddress } from '../replica/directory/directory.ts'
 import type { ClusterOptions } from '../replica-thread/messages.ts'
 import { allocateForwardQueues } from '../shard/forward/queue.ts'
@@ -50,7 +50,7 @@ export async function allocateSharedMemory(config: TrackerConfig) {
   const workers: FrontEndRingBuffers[] = []
   while (workers.length < config.udpWorkerCount)
     workers.push(
-      allocateFrontEndRings(MAX_UNCOMMITTED_PEER_CHANGES, MAX_QUEUED_PEER_REFRESHES, await createEventFd()),
+      allocateFrontEndRings(MAX_UNCOMMITTED_PEER_CHANGES, MAX_QUEUED_PEER_REFRESHES, createWakeupEventFd()),
     )
   const changeRingBuffers = allocateFrontEndRings(MAX_UNCOMMITTED_PEER_CHANGES, MAX_QUEUED_PEER_REFRESHES)
   const webSocketRingBuffers = allocateFrontEndRings(

@@ -1,6 +1,7 @@
 // A simulated member's UDP front end. It runs the real worker loop over array-backed sockets, with each
 // iteration as one event in virtual time.
 
+import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
 import { WakeupCoalescer } from '../frontend/udp/poll-delay.ts'
 import { PacketHandler } from '../frontend/udp/protocol/packet.ts'
@@ -10,7 +11,7 @@ import {
   createCounterBuffer,
   type UdpCounterArray,
 } from '../frontend/udp/socket/counters.ts'
-import { Inbox, Outbox, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'
+import { Inbox, Outbox } from '../frontend/udp/socket/slots.ts'
 import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
 import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
 import type { Store } from '../swarm/table/store.ts'

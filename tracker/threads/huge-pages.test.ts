@@ -6,12 +6,14 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { release, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
+import { addressOf, collapseIntoHugePages } from '@skep/native/memory.ts'
+import { hugePageBytes, keepInHugePages } from './huge-pages.ts'
 
-const hugePagesModule = await import('./huge-pages.ts').catch(() => null)
 const MIB = 1024 * 1024
 const [major = 0, minor = 0] = release().split('.').map(Number)
 const readHugePageSetting = () => readFileSync('/sys/kernel/mm/transparent_hugepage/enabled', 'utf8')
-const supportsCollapse = hugePagesModule?.hugePageBytes() === 2 * MIB && major * 100 + minor >= 601
+const supportsCollapse = hasNativeCalls() && hugePageBytes() === 2 * MIB && major * 100 + minor >= 601
 const skip =
   !(supportsCollapse && readHugePageSetting().includes('[madvise]')) &&
   'huge-pages: needs Linux 6.1 in madvise mode'
@@ -32,7 +34,7 @@ test('moves only the written part of a buffer into transparent huge pages', { sk
     if (seen.push(hugePageUsageMib() - before) === 3) done.resolve()
     return [bytes.subarray(0, Math.min(seen.length, 2) * 16 * MIB).fill(7)]
   }
-  t.after(hugePagesModule!.keepInHugePages(getFilledRanges, 1))
+  t.after(keepInHugePages(getFilledRanges, 1))
   await done.promise
   if (seen[1] === 0 && (await kernelRefusesCollapse())) return t.skip('huge-pages: the kernel has none free')
   assert.ok(seen[2]! > seen[1]! && seen[1]! > 0, `huge pages grow with the filled range: ${seen}`)
@@ -42,20 +44,20 @@ test('moves only the written part of a buffer into transparent huge pages', { sk
 
 /** Calls MADV_COLLAPSE directly and returns true if the kernel refuses it. */
 async function kernelRefusesCollapse(): Promise<boolean> {
-  const { pointerTo, madvise } = await import('./libc.ts')
   const bytes = new Uint8Array(4 * MIB).fill(1)
-  return madvise(Math.ceil(pointerTo(bytes) / (2 * MIB)) * 2 * MIB, 2 * MIB, 25) !== 0 && bytes[0] === 1
+  return (
+    !(await collapseIntoHugePages(Math.ceil(addressOf(bytes) / (2 * MIB)) * 2 * MIB, 2 * MIB)) &&
+    bytes[0] === 1
+  )
 }
 
-test('reports no huge pages if the sysfs setting is never or missing', {
-  skip: hugePagesModule === null && 'ffi: the C library cannot be loaded',
-}, (t) => {
+test('reports no huge pages if the sysfs setting is never or missing', (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-huge-'))
   t.after(() => rmSync(folder, { recursive: true }))
-  assert.equal(hugePagesModule!.hugePageBytes(folder), 0)
+  assert.equal(hugePageBytes(folder), 0)
   writeFileSync(join(folder, 'hpage_pmd_size'), '2097152\n')
   writeFileSync(join(folder, 'enabled'), 'always madvise [never]\n')
-  assert.equal(hugePagesModule!.hugePageBytes(folder), 0)
+  assert.equal(hugePageBytes(folder), 0)
   writeFileSync(join(folder, 'enabled'), 'always [madvise] never\n')
-  assert.equal(hugePagesModule!.hugePageBytes(folder), 2 * MIB)
+  assert.equal(hugePageBytes(folder), 2 * MIB)
 })

@@ -3,14 +3,11 @@
 // are asynchronous, and are skipped if the administrator has disabled huge pages.
 
 import { readFileSync } from 'node:fs'
-import { promisify } from 'node:util'
-import { madvise, pointerTo } from './libc.ts'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
+import { addressOf, collapseIntoHugePages } from '@skep/native/memory.ts'
 
 const THP_SETTINGS_DIR = '/sys/kernel/mm/transparent_hugepage'
-const MADV_COLLAPSE = 25
 const COLLAPSE_CHECK_INTERVAL_MS = 2000
-
-const madviseAsync = promisify(madvise.async)
 
 /**
  * Returns the huge page size in bytes. Returns 0 if huge pages are unsupported or set to `never`, a setting
@@ -42,12 +39,12 @@ class HugePageCollapser {
     const { pageBytes, attemptedPageAddresses } = this
     for (const view of ranges) {
       if (view.byteLength < pageBytes) continue
-      const from = pointerTo(view)
+      const from = addressOf(view)
       const last = from + view.byteLength - pageBytes
       for (let page = Math.ceil(from / pageBytes) * pageBytes; page <= last; page += pageBytes) {
         if (attemptedPageAddresses.has(page)) continue
         attemptedPageAddresses.add(page)
-        await madviseAsync(page, pageBytes, MADV_COLLAPSE)
+        await collapseIntoHugePages(page, pageBytes)
       }
     }
   }
@@ -55,14 +52,14 @@ class HugePageCollapser {
 
 /**
  * Periodically moves the memory that `getFilledRanges` returns into transparent huge pages, until the
- * returned function is called.
+ * returned function is called. Does nothing without native calls.
  */
 export function keepInHugePages(
   getFilledRanges: () => readonly ArrayBufferView[],
   intervalMs = COLLAPSE_CHECK_INTERVAL_MS,
 ): () => void {
   const pageBytes = hugePageBytes()
-  if (pageBytes === 0) return () => {}
+  if (pageBytes === 0 || !hasNativeCalls()) return () => {}
   const pages = new HugePageCollapser(pageBytes)
   const timer = setTimeout(
     () => pages.collapse(getFilledRanges()).then(() => timer.refresh()),

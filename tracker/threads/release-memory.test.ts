@@ -5,9 +5,12 @@ import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
+import { releaseZeroPages } from '@skep/native/memory.ts'
+import { startMemoryTrimming } from './release-memory.ts'
 
-const libc = await import('./libc.ts').catch(() => null)
-const skip = libc?.mallocTrim == null && 'glibc: needs malloc_trim'
+const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } }
+const skip = !(hasNativeCalls() && header.glibcVersionRuntime) && 'glibc: needs malloc_trim'
 /** Small enough for malloc to use the heap instead of a separate mapping. */
 const ALLOCATION_BYTES = 32 * 1024
 const ALLOCATION_COUNT = 4096
@@ -26,14 +29,13 @@ test('returns memory freed between live allocations to the OS', { skip }, async 
   collect()
   collect()
   assert.ok(process.memoryUsage.rss() > targetRss, 'glibc does not release the memory without a trim')
-  t.after((await import('./release-memory.ts')).startMemoryTrimming(1))
+  t.after(startMemoryTrimming(1))
   for (let i = 0; i < MAX_RSS_POLLS && process.memoryUsage.rss() > targetRss; i++) await setTimeout(10)
   assert.ok(process.memoryUsage.rss() <= targetRss)
   assert.equal(retained.length, ALLOCATION_COUNT / 64)
 })
 
-test('releases zero-filled pages and preserves the adjacent bytes', { skip }, async () => {
-  const { releaseZeroPages } = await import('./release-memory.ts')
+test('releases zero-filled pages and preserves the adjacent bytes', { skip }, () => {
   const bytes = new Uint8Array(new SharedArrayBuffer(64 << 20)).fill(1)
   const zeros = bytes.subarray(100, -100).fill(0)
   const before = process.memoryUsage.rss()

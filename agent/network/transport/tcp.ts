@@ -1,7 +1,8 @@
 // The TCP transport. All sockets read into one shared buffer, and listeners copy what they need. This uses a
 // quarter of the CPU of allocating a chunk per read, and no memory for idle peers.
 
-import { createServer, type Server, Socket } from 'node:net'
+import { createServer, type Server, type Socket } from 'node:net'
+import { addOnRead, canAddOnRead } from '@skep/native/node-sockets.ts'
 import type { Network } from '../../network/network.ts'
 import { useBbr } from './bbr.ts'
 import { isLocalPeer } from './dial.ts'
@@ -147,13 +148,16 @@ export async function listenTcp(
   port: number,
   accept: (transport: PeerTransport) => void,
 ): Promise<Server> {
+  const usesSharedBuffer = await canAddOnRead()
   const server = createServer({ pauseOnConnect: true, noDelay: true }, (accepted) => {
     const address = accepted.remoteAddress?.replace(IPV4_MAPPED_PREFIX, '')
     const remotePort = accepted.remotePort
     if (address === undefined || remotePort === undefined) accepted.destroy()
     else {
       const ref: { transport: TcpTransport | null } = { transport: null }
-      const socket = rewrapWithSharedReadBuffer(accepted, ref)
+      const socket = usesSharedBuffer
+        ? addOnRead(accepted, sharedBufferOnReadOption(ref))
+        : accepted.on('data', (chunk: Buffer) => ref.transport?.listener.onData(chunk, 0, chunk.length))
       if (!isLocalPeer(address)) useBbr(socket)
       ref.transport = new TcpTransport(socket, address, remotePort, true, NOOP_LISTENER)
       accept(ref.transport)
@@ -166,22 +170,3 @@ export async function listenTcp(
 }
 
 const NOOP_LISTENER: TransportListener = { onData: () => {}, onClose: () => {} }
-
-type SocketWithHandle = { _handle?: object | null }
-
-/**
- * Node supports `onread` only when a socket is constructed, so this moves the accepted connection's handle to
- * a new socket. If the private `_handle` is unavailable, it falls back to ordinary `data` events.
- */
-function rewrapWithSharedReadBuffer(accepted: Socket, ref: { transport: TcpTransport | null }): Socket {
-  const handle = (accepted as SocketWithHandle)._handle
-  if (handle === undefined || handle === null) {
-    accepted.on('data', (chunk: Buffer) => ref.transport?.listener.onData(chunk, 0, chunk.length))
-    return accepted
-  }
-  ;(accepted as SocketWithHandle)._handle = null
-  accepted.destroy()
-  return new Socket({ handle, onread: sharedBufferOnReadOption(ref) } as ConstructorParameters<
-    typeof Socket
-  >[0])
-}

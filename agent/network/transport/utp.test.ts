@@ -7,6 +7,7 @@ import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { type TestContext, test } from 'node:test'
+import { disableNativeCalls } from '@skep/testing/native.ts'
 import {
   decodeUtpPacket,
   UTP_TYPE,
@@ -67,8 +68,13 @@ function scriptedEndpoint(t: TestContext) {
   return { endpoint, sent, accepted, preference, receive }
 }
 
-for (const host of ['127.0.0.1', '::1'])
-  test(`echoes a stream and closes, over ${host}`, async (t) => {
+for (const [host, isPortable] of [
+  ['127.0.0.1', false],
+  ['::1', false],
+  ['127.0.0.1', true],
+] as const)
+  test(`echoes a stream and closes, over ${host}${isPortable ? ' without native calls' : ''}`, async (t) => {
+    if (isPortable) disableNativeCalls(t)
     const closed = Promise.withResolvers<string>()
     const { port } = openEndpoint(t, host, (transport) => {
       transport.listener = {

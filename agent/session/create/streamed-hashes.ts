@@ -6,8 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
 import { LEAF_BYTES, merkleRoot, NODE_BYTES, treeWidthFor } from '../../../lib/wire/bittorrent/merkle.ts'
 import { FileLayout } from '../../storage/fs/layout.ts'
-import { hash } from '../../storage/io/hashing/hash.ts'
-import { hashLeaves } from '../../storage/io/hashing/multi-buffer.ts'
+import { hash, hashLeaves } from '../../storage/io/hashing/hash.ts'
 import { defaultPieceLengthFor, findPieceLengthError, layOutFiles, type TorrentVersion } from './info.ts'
 
 /** The limit on the bytes that wait for an earlier file in their piece. Only v1 pieces span files. */

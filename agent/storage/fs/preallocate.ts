@@ -4,10 +4,11 @@
 
 import type { FileHandle } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { getSystemErrorName } from 'node:util'
+import { allocateFile } from '@skep/native/files.ts'
+import { requireNativeCalls } from '@skep/native/koffi.ts'
+import { UsageError } from '@skep/runtime/command.ts'
 import { errnoError } from './file-state.ts'
 import { freeBytesIn, STAT_BLOCK_BYTES } from './free-space.ts'
-import { loadFfiLibrary } from './native.ts'
 
 /** Error codes of file systems that do not support preallocation. Their files stay sparse. */
 const NO_FALLOCATE_ERROR_CODES = ['ENOTSUP', 'EINVAL']
@@ -18,20 +19,17 @@ const NO_FALLOCATE_ERROR_CODES = ['ENOTSUP', 'EINVAL']
  */
 export type Preallocate = (file: FileHandle, path: string, lengthBytes: number) => Promise<void>
 
-/** Returns the preallocation function, or null if the platform does not support it. */
-export function createPreallocator(): Preallocate | null {
-  const fallocate = loadFfiLibrary()?.bindCFunction('int posix_fallocate(int, int64_t, int64_t)')
-  if (fallocate === undefined) return null
+/** Returns the preallocation function. Throws a `UsageError` without native calls. */
+export function createPreallocator(): Preallocate {
+  requireNativeCalls('--allocation full', UsageError)
   return async (file, path, lengthBytes) => {
     const neededBytes = lengthBytes - (await file.stat()).blocks * STAT_BLOCK_BYTES
     if (neededBytes > (await freeBytesIn(dirname(path))))
       throw new Error(
         `${path} needs ${neededBytes} more bytes of disk space; free some space to continue, or skip the file`,
       )
-    const errno = await fallocate.inThreadPool(file.fd, 0, lengthBytes)
-    if (errno === 0) return
-    const code = getSystemErrorName(-errno)
-    if (!NO_FALLOCATE_ERROR_CODES.includes(code))
+    const code = await allocateFile(file.fd, lengthBytes)
+    if (code !== null && !NO_FALLOCATE_ERROR_CODES.includes(code))
       throw errnoError(code, `${path} cannot be preallocated: ${code}`)
   }
 }

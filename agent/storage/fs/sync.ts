@@ -2,7 +2,8 @@
 // reports write errors since Linux 5.8.
 
 import { type FileHandle, statfs } from 'node:fs/promises'
-import { loadFfiLibrary } from './native.ts'
+import { syncFileSystem } from '@skep/native/files.ts'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
 
 /**
  * The `f_type` (statfs(2)) of ext4, XFS, Btrfs and ZFS. On FUSE and some network file systems, `syncfs`
@@ -12,7 +13,7 @@ const TYPES_WITH_SYNCFS = [0xef53, 0x58465342, 0x9123683e, 0x2fc12fc1]
 
 /** Syncs the file system of an open file at `path`. Returns false if that fails or is not supported. */
 export async function trySyncFileSystem({ fd }: FileHandle, path: string): Promise<boolean> {
-  const syncfs = loadFfiLibrary()?.bindCFunction('int syncfs(int)')
-  if (syncfs === undefined || !TYPES_WITH_SYNCFS.includes((await statfs(path)).type)) return false
-  return (await syncfs.inThreadPool(fd)) === 0
+  return (
+    hasNativeCalls() && TYPES_WITH_SYNCFS.includes((await statfs(path)).type) && (await syncFileSystem(fd))
+  )
 }

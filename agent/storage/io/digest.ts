@@ -2,13 +2,13 @@
 // torrents are verified by their v1 SHA-1 hashes, because not every peer supports v2.
 
 import { createHash, type Hash } from 'node:crypto'
+import { type HashInputChunks, optimalLaneCount } from '@skep/native/multi-buffer.ts'
 import { type Contents, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
 import { LEAF_BYTES, merkleRoot, treeHeightFor, treeWidthFor } from '../../../lib/wire/bittorrent/merkle.ts'
 import type { PieceRoots } from '../../torrent/state/piece-layers.ts'
 import type { HashBatcher } from './hashing/batcher.ts'
-import { hash } from './hashing/hash.ts'
+import { hash, hashLeaves } from './hashing/hash.ts'
 import type { HashKind } from './hashing/job.ts'
-import { type HashInputChunks, hashLeaves, optimalLaneCount } from './hashing/multi-buffer.ts'
 
 const SHA1_BYTES = 20
 

@@ -3,6 +3,7 @@
 // through the `FileGuard`.
 
 import type { FileHandle } from 'node:fs/promises'
+import { totalBytesOf } from '@skep/native/multi-buffer.ts'
 import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 import { errnoError, type FileState } from '../fs/file-state.ts'
 import type { FileHandleCache } from '../fs/handles.ts'
@@ -12,7 +13,6 @@ import { trySyncFileSystem } from '../fs/sync.ts'
 import { FileChangedError } from '../guard/errors.ts'
 import type { FileGuard } from '../guard/guard.ts'
 import type { HashInputRange } from './hashing/job.ts'
-import { totalBytesOf } from './hashing/multi-buffer.ts'
 import type { HashPool } from './hashing/pool.ts'
 
 /** From this many files on, writing them in a thread and syncing their whole file system saves time. */

@@ -45,9 +45,7 @@ class Target {
       sourceAddresses: [HOST],
       maxResponseBytes: 512,
     } as const
-    const sockets = openMmsg(options)
-    if (sockets === undefined) throw new Error('this benchmark needs Linux and the koffi package')
-    this.sockets = sockets
+    this.sockets = openMmsg(options)
   }
 
   connect(): void {

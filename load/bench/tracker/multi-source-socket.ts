@@ -2,18 +2,14 @@
 // source address with IP_PKTINFO (ip(7)), and all responses return to this socket. It works only on Linux,
 // with a target on loopback.
 
-import { loadSystemCalls, type SystemCalls } from '../../generator/mmsg.ts'
+import { CONTROL_HEADER_WORDS, DatagramBatch } from '@skep/native/datagrams.ts'
+import { allocateWords } from '@skep/native/memory.ts'
+import { SOCKADDR_WORDS, writeSockaddr } from '@skep/native/sockaddr.ts'
+import { closeDescriptor, openUdpSocket, requestBufferSizes } from '@skep/native/sockets.ts'
 
-const AF_INET = 2
-const SOCK_DGRAM = 2
-const SOL_SOCKET = 1
-const SO_SNDBUFFORCE = 32
-const SO_RCVBUFFORCE = 33
-const IP_PKTINFO = 8
-const MSG_DONTWAIT = 0x40
-/** sizeof(struct mmsghdr), in 32-bit words. */
-const HEADER_WORDS = 16
-const CONTROL_BYTES = 32
+/** Size of an IP_PKTINFO control message, and the offset of its source address, in 32-bit words. */
+const CONTROL_WORDS = 8
+const SOURCE_WORD = CONTROL_HEADER_WORDS + 1
 
 /** Maximum number of datagrams per sendmmsg or recvmmsg call. */
 export const MAX_BATCH_DATAGRAMS = 128
@@ -26,75 +22,35 @@ const loopbackAddressWord = (n: number): number =>
   127 | (((n >>> 16) & 0xff) << 8) | (((n >>> 8) & 0xff) << 16) | ((n & 0xff) << 24)
 
 export class MultiSourceSocket {
-  readonly sendSlots: Uint8Array
-  readonly receiveSlots: Uint8Array
-  private readonly systemCalls: SystemCalls
+  readonly sendSlots = new Uint8Array(MAX_BATCH_DATAGRAMS * SEND_SLOT_BYTES)
+  readonly receiveSlots = new Uint8Array(MAX_BATCH_DATAGRAMS * RECEIVE_SLOT_BYTES)
   private readonly fd: number
-  private readonly controlMessages: Int32Array
-  private readonly lengths: Int32Array
-  private readonly sendHeaders: { pointer: unknown }
-  private readonly receiveHeaders: { pointer: unknown }
+  private readonly controls = allocateWords(MAX_BATCH_DATAGRAMS * CONTROL_WORDS)
+  private readonly outgoing: DatagramBatch
+  private readonly incoming: DatagramBatch
 
   /** `bufferBytes` is the receive buffer size. Responses beyond it are dropped. */
   constructor(port: number, bufferBytes: number) {
-    const calls = loadSystemCalls()
-    if (calls === undefined)
-      throw new Error('sending from many source addresses needs Linux and the koffi package')
-    this.systemCalls = calls
-    const { libc, allocateBuffer } = calls
-    const slots = allocateBuffer(MAX_BATCH_DATAGRAMS * SEND_SLOT_BYTES)
-    const responses = allocateBuffer(MAX_BATCH_DATAGRAMS * RECEIVE_SLOT_BYTES)
-    const control = allocateBuffer(MAX_BATCH_DATAGRAMS * CONTROL_BYTES)
-    const to = allocateBuffer(16)
-    to.view.setUint16(0, AF_INET, true)
-    to.view.setUint16(2, port)
-    to.bytes.set([127, 0, 0, 1], 4)
-    const vectors = allocateBuffer(MAX_BATCH_DATAGRAMS * 32)
-    const [sending, receiving] = [
-      allocateBuffer(MAX_BATCH_DATAGRAMS * HEADER_WORDS * 4),
-      allocateBuffer(MAX_BATCH_DATAGRAMS * HEADER_WORDS * 4),
-    ]
-    for (let i = 0; i < MAX_BATCH_DATAGRAMS; i++) {
-      const [head, out, into] = [i * HEADER_WORDS * 4, i * 16, MAX_BATCH_DATAGRAMS * 16 + i * 16]
-      vectors.view.setBigUint64(out, slots.address + BigInt(i * SEND_SLOT_BYTES), true)
-      vectors.view.setBigUint64(into, responses.address + BigInt(i * RECEIVE_SLOT_BYTES), true)
-      vectors.view.setBigUint64(into + 8, BigInt(RECEIVE_SLOT_BYTES), true)
-      sending.view.setBigUint64(head, to.address, true)
-      sending.view.setInt32(head + 8, 16, true)
-      sending.view.setBigUint64(head + 16, vectors.address + BigInt(out), true)
-      sending.view.setBigUint64(head + 24, 1n, true)
-      sending.view.setBigUint64(head + 32, control.address + BigInt(i * CONTROL_BYTES), true)
-      sending.view.setBigUint64(head + 40, BigInt(CONTROL_BYTES), true)
-      receiving.view.setBigUint64(head + 16, vectors.address + BigInt(into), true)
-      receiving.view.setBigUint64(head + 24, 1n, true)
-      // struct cmsghdr: length 28 (including the 12 bytes of in_pktinfo), level IPPROTO_IP (0), type
-      // IP_PKTINFO.
-      control.view.setBigUint64(i * CONTROL_BYTES, 28n, true)
-      control.view.setInt32(i * CONTROL_BYTES + 12, IP_PKTINFO, true)
-    }
-    this.sendSlots = slots.bytes
-    this.receiveSlots = responses.bytes
-    this.controlMessages = control.words
-    this.lengths = vectors.words
-    this.sendHeaders = sending
-    this.receiveHeaders = receiving
-    this.fd = libc.socket(AF_INET, SOCK_DGRAM, 0)
-    const size = allocateBuffer(4)
-    size.words[0] = bufferBytes
-    libc.setsockopt(this.fd, SOL_SOCKET, SO_RCVBUFFORCE, size.pointer, 4)
-    size.words[0] = 16 << 20
-    libc.setsockopt(this.fd, SOL_SOCKET, SO_SNDBUFFORCE, size.pointer, 4)
+    const count = MAX_BATCH_DATAGRAMS
+    const addresses = allocateWords(count * SOCKADDR_WORDS)
+    for (let i = 0; i < count; i++)
+      writeSockaddr(addresses, i * SOCKADDR_WORDS, Uint8Array.of(127, 0, 0, 1), port)
+    const { sendSlots: bytes, controls } = this
+    this.outgoing = new DatagramBatch({ count, bytes, strideBytes: SEND_SLOT_BYTES, addresses, controls })
+    this.outgoing.setControlType('IP_PKTINFO')
+    this.incoming = new DatagramBatch({ count, bytes: this.receiveSlots, strideBytes: RECEIVE_SLOT_BYTES })
+    this.fd = openUdpSocket(4, (fd) => requestBufferSizes(fd, bufferBytes, 16 << 20))
   }
 
   /** Sets the length of request `i` and its source address, given as an offset from 127.0.0.0. */
   prepareDatagram(i: number, bytes: number, from: number): void {
-    this.lengths[i * 4 + 2] = bytes
-    this.controlMessages[i * (CONTROL_BYTES >> 2) + 5] = loopbackAddressWord(from)
+    this.outgoing.setLength(i, bytes)
+    this.controls[i * CONTROL_WORDS + SOURCE_WORD] = loopbackAddressWord(from)
   }
 
   /** Sends the first `count` requests. */
   send(count: number): void {
-    this.systemCalls.libc.sendmmsg(this.fd, this.sendHeaders.pointer, count, MSG_DONTWAIT)
+    this.outgoing.send(this.fd, count)
   }
 
   /**
@@ -102,16 +58,10 @@ export class MultiSourceSocket {
    * none.
    */
   receive(): number {
-    return this.systemCalls.libc.recvmmsg(
-      this.fd,
-      this.receiveHeaders.pointer,
-      MAX_BATCH_DATAGRAMS,
-      MSG_DONTWAIT,
-      null,
-    )
+    return this.incoming.receive(this.fd)
   }
 
   [Symbol.dispose](): void {
-    this.systemCalls.libc.close(this.fd)
+    closeDescriptor(this.fd)
   }
 }

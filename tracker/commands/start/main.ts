@@ -18,6 +18,7 @@ import { ReplicaFailed } from '../../replica-thread/handle.ts'
 import { type RunningReplica, runReplica } from '../../server/startup/replica.ts'
 import type { StandbyReplica } from '../../server/startup/standby.ts'
 import { forceExitIfFileReadHangs } from '../../threads/exit.ts'
+import { startMemoryTrimming } from '../../threads/release-memory.ts'
 import { type AgentSupervisor, addAgentFlags, agentArgs, type ReplicaEndpoints, startAgent } from './agent.ts'
 import { singleReplicaBanner, skepVersion, startingMessage } from './banner.ts'
 import {
@@ -104,10 +105,7 @@ async function runServerCommand(
   }
   // These affect the whole process, so the library leaves them out.
   collectGarbageAfterStartup()
-  void import('../../threads/release-memory.ts').then(
-    (native) => native.startMemoryTrimming(),
-    () => {},
-  )
+  startMemoryTrimming()
   let localAgent: AgentSupervisor | null = null
   try {
     const { startupSignal: signal } = signals

@@ -6,6 +6,7 @@ import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
+import { disableNativeCalls } from '@skep/testing/native.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import * as http from './client.case.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
@@ -41,7 +42,8 @@ async function setUp(t: TestContext, options: http.HttpTestOptions = {}) {
 
 for (const portable of [false, true])
   test(`serves joins and refreshes ${portable ? 'on the portable path' : 'without sockets'}`, async (t) => {
-    const { port, count, assertNothingLeaks } = await setUp(t, { portable })
+    if (portable) disableNativeCalls(t)
+    const { port, count, assertNothingLeaks } = await setUp(t)
     for (const headers of [CLOSE, CLOSE, ''])
       assert.deepEqual(statusCodesIn(await sendRaw(port, request(1, headers), 1)), [200])
     assert.equal(count('connectionsDirect'), portable ? 0 : 4)

@@ -1,11 +1,11 @@
 // A connection whose first input is exactly one fast-path request. It gets its response without a Node.js
 // socket. If the client sends more, or the response cannot be sent at once, an Http1Connection takes over.
 
+import type { Descriptor } from '@skep/native/tcp.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
 import { httpResponse } from './announce/responses.ts'
 import type { ConnectionOwner, TrackedConnection } from './connection-owner.ts'
-import type { Descriptor } from './descriptors.ts'
 import { keepAliveTimeoutMs } from './http1-connection.ts'
 import { SOCKET_OPTIONS } from './listeners.ts'
 import type { ClientAddress } from './request/address.ts'

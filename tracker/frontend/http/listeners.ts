@@ -4,7 +4,8 @@
 
 import { once } from 'node:events'
 import { type AddressInfo, BoundSocket, createServer, type Server, type Socket } from 'node:net'
-import type { DescriptorHandler, DescriptorPoller } from './descriptors.ts'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
+import { type DescriptorHandler, DescriptorPoller } from '@skep/native/tcp.ts'
 import { ListenError } from './listen-error.ts'
 
 /** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
@@ -40,13 +41,9 @@ export class Listeners {
     this.handler = handler
   }
 
-  /**
-   * Starts listening, with system calls if possible and unless `portable` is true. Rejects with a
-   * ListenError.
-   */
-  async open(portable = false): Promise<void> {
-    const native = portable ? null : await import('./descriptors.ts').catch(() => null)
-    this.poller = native && new native.DescriptorPoller(this.handler)
+  /** Starts listening, with system calls if possible. Rejects with a ListenError. */
+  async open(): Promise<void> {
+    if (hasNativeCalls()) this.poller = new DescriptorPoller(this.handler)
     for (const host of this.requestedHosts)
       try {
         await this.listen(host)

@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
+import { disableNativeCalls } from '@skep/testing/native.ts'
 import {
   type AnnounceReply,
   externalIpText,
@@ -282,7 +283,8 @@ test('delays requests while the read lease is expired', async (t) => {
 })
 
 test('stores an announce even if its client disconnects before the commit', async (t) => {
-  const { replica, port, frontEnd } = await setUp(t, { portable: true })
+  disableNativeCalls(t)
+  const { replica, port, frontEnd } = await setUp(t)
   replica.commitResultToReport = null
   const socket = connect(port, '127.0.0.1')
   socket.write(`GET /announce?${testAnnounceQuery(1)} HTTP/1.1\r\nHost: t\r\n\r\n`)

@@ -2,6 +2,7 @@
 // enforces timeouts and shuts down gracefully. The announce logic is in announce/tracker.ts.
 
 import type { Socket } from 'node:net'
+import type { Descriptor } from '@skep/native/tcp.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import type { RequestCounts } from '../../announce/counts.ts'
@@ -16,7 +17,6 @@ import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/swe
 import { httpResponse } from './announce/responses.ts'
 import { HttpTracker } from './announce/tracker.ts'
 import type { ConnectionOwner, ProtocolUpgradeTarget, TrackedConnection } from './connection-owner.ts'
-import type { Descriptor } from './descriptors.ts'
 import { DirectConnection } from './direct-connection.ts'
 import { FastPathParser } from './fast-path.ts'
 import { Http1Connection } from './http1-connection.ts'
@@ -24,7 +24,13 @@ import { Http2Connection } from './http2-connection.ts'
 import { Listeners, SOCKET_OPTIONS } from './listeners.ts'
 import { type PageDataSources, singleFlight } from './pages/pages.ts'
 import { readProxyPreamble } from './proxy-protocol.ts'
-import { addressText, type ClientAddress, parseAddress, TrustedNetworks } from './request/address.ts'
+import {
+  addressText,
+  type ClientAddress,
+  clientAddressFromBytes,
+  parseAddress,
+  TrustedNetworks,
+} from './request/address.ts'
 import { createHttpCounters, type HttpCounts } from './request/counters.ts'
 import { headerValue, type RequestHead, type RpcHandler } from './request/messages.ts'
 import { Router } from './router.ts'
@@ -103,8 +109,6 @@ export type HttpOptions = PageDataSources & {
   readonly shards?: ShardClient
   /** If absent or null, TLS is disabled. */
   readonly tls?: TlsOptions | null
-  /** If true, Node.js accepts every connection, as it does on systems without native calls. */
-  readonly portable?: boolean
 }
 
 /** The parts of the HTTP server that the gRPC/Connect API handler uses. */
@@ -243,7 +247,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   async listen(): Promise<void> {
-    await this.listeners.open(this.options.portable)
+    await this.listeners.open()
     this.stallDetector.tick(monotonicMs())
     this.timeoutCheckTimer = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () =>
       this.runTimeoutChecks(),
@@ -259,7 +263,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * Serves a new connection without a socket if it has sent exactly one fast-path request and is within all
    * limits. Every other connection gets a socket, so that only `onConnection` rejects or defers one.
    */
-  onDescriptor(descriptor: Descriptor, client: ClientAddress): void {
+  onDescriptor(descriptor: Descriptor, clientIp: Uint8Array): void {
+    const client = clientAddressFromBytes(clientIp)
     // This may process other requests, so it must precede the use of the shared parser.
     this.timeoutCheckTimer?.resumeNormalRate()
     const { fastPathParser, trustedProxyNetworks } = this

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
+import { disableNativeCalls } from '@skep/testing/native.ts'
 import { announce, bufferedBytesOf, rawGetRequest, sendRaw, setUp, waitUntil } from './client.case.ts'
 import type { HttpOptions } from './server.ts'
 import type { WebSocketWorkBudget } from './websocket-upgrade.ts'
@@ -86,7 +87,8 @@ test('WebSockets from one address share one work budget and do not affect other 
 })
 
 test('after a WebSocket upgrade, unsent HTTP responses no longer count against the buffer limit', async (t) => {
-  const { handedOff, front, sendAndRead } = await setUpWebSockets(t, { portable: true })
+  disableNativeCalls(t)
+  const { handedOff, front, sendAndRead } = await setUpWebSockets(t)
   const { socket } = await sendAndRead(rawGetRequest('/scrape?a'))
   // A corked socket behaves like one whose client does not read.
   const { connections } = front as unknown as { connections: Set<{ socket: Socket }> }

@@ -1,6 +1,7 @@
 // Runs the real packet handler without sockets or threads, for fuzzing and for tests that build datagrams
 // byte by byte. The caller decides whether each swarm change commits or fails.
 
+import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -12,7 +13,7 @@ import { LocalReplica } from './local-replica.case.ts'
 import { PacketHandler } from './protocol/packet.ts'
 import { PendingCommits } from './protocol/pending.ts'
 import { counterArrayOver, createCounterBuffer, type UdpCounterArray } from './socket/counters.ts'
-import { AF_INET, AF_INET6, Inbox, MAX_DATAGRAM_BYTES, Outbox, SOCKADDR_WORDS } from './socket/slots.ts'
+import { Inbox, MAX_DATAGRAM_BYTES, Outbox } from './socket/slots.ts'
 
 export type PacketHandlerFixture = {
   readonly packetHandler: PacketHandler

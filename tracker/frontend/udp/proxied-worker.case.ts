@@ -1,6 +1,7 @@
 // Test fixture: a UDP worker loop behind the proxy port, with an in-memory socket, a manual clock and a
 // replica that commits on demand.
 
+import { AF_INET, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { hashFromNumber } from '@skep/testing/harness/udp-client.ts'
 import {
   isMapped,
@@ -19,7 +20,7 @@ import { createPacketFixture } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
 import { UDP_COUNTER_NAMES, type UdpCounter } from './socket/counters.ts'
-import { AF_INET, Inbox, Outbox, PROXY_ROUTE_WORDS, SOCKADDR_WORDS } from './socket/slots.ts'
+import { Inbox, Outbox, PROXY_ROUTE_WORDS } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'
 

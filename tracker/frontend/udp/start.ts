@@ -5,6 +5,8 @@ import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { writeSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
+import { createEventFd } from '@skep/native/poll.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { RequestCounts } from '../../announce/counts.ts'
 import { PacketLossWarning } from '../../announce/ratelimit/loss-warning.ts'
@@ -92,11 +94,7 @@ export type UdpWorkers = {
  * Creates the eventfd that wakes a UDP worker, for its ring buffers. Returns -1 if batched system calls are
  * unavailable. A worker without an eventfd uses node:dgram.
  */
-export const createEventFd = (): Promise<number> =>
-  import('./socket/mmsg.ts').then(
-    (mmsg) => mmsg.createEventFd(),
-    () => -1,
-  )
+export const createWakeupEventFd = (): number => (hasNativeCalls() ? createEventFd() : -1)
 
 /**
  * Starts the workers. Rejects with a UdpOpenError if a port cannot be opened, and then leaves nothing open.

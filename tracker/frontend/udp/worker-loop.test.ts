@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { AF_INET } from '@skep/native/sockaddr.ts'
 import { hashFromNumber } from '@skep/testing/harness/udp-client.ts'
 import {
   decodeUdpResponse,
@@ -26,7 +27,7 @@ import { LocalReplica } from './local-replica.case.ts'
 import { createPacketFixture } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { SWARM_READ_CONFLICTS } from './socket/counters.ts'
-import { AF_INET, Inbox, Outbox } from './socket/slots.ts'
+import { Inbox, Outbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'
 

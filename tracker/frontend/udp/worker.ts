@@ -4,6 +4,8 @@
 
 import { writeFileSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
+import { Poller } from '@skep/native/poll.ts'
+import { requestSchedulerSlice, sleepMicroseconds } from '@skep/native/process.ts'
 import { RequestCounts } from '../../announce/counts.ts'
 import { ForwardQueue } from '../../shard/forward/queue.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -19,6 +21,7 @@ import { PendingCommits } from './protocol/pending.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
 import { counterArrayOver, WORKER_SLEEPS } from './socket/counters.ts'
 import type { EventDrivenSocket } from './socket/dgram.ts'
+import { openUdp } from './socket/mmsg.ts'
 import { openAllSocketsOrNone } from './socket/open.ts'
 import { PROXY_ROUTE_WORDS } from './socket/slots.ts'
 import { UdpOpenError, type UdpSocket } from './socket/socket.ts'
@@ -111,11 +114,13 @@ function createShutdownCheck(config: UdpWorkerConfig): () => boolean {
 
 /** Runs the worker loop with batched system calls. Blocks this thread until shutdown. */
 async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
-  const { openUdp, Poller, sleepMicroseconds: sleep } = await import('./socket/mmsg.ts')
-  const { setSchedulerSlice } = await import('../../threads/scheduler.ts')
-  if (config.limits.schedulerSliceNanoseconds > 0) setSchedulerSlice(config.limits.schedulerSliceNanoseconds)
+  if (config.limits.schedulerSliceNanoseconds > 0)
+    requestSchedulerSlice(config.limits.schedulerSliceNanoseconds)
   const { sockets, proxied, all } = await openAllSocketsOrNone(config, openUdp)
-  const poller = new Poller(all, config.changeRingBuffers.wakeupEventFd)
+  const poller = new Poller(
+    all.map(({ fd }) => fd),
+    config.changeRingBuffers.wakeupEventFd,
+  )
   const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
   const counts = counterArrayOver(config.counters)
   const coalescer = new WakeupCoalescer(POLL_DELAY_MICROSECONDS)
@@ -125,7 +130,7 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
   let endMs = Infinity
   for (;;) {
     const busy = loop.runIteration()
-    if (loop.shouldYield) sleep(YIELD_TO_REPLICA_MICROSECONDS)
+    if (loop.shouldYield) sleepMicroseconds(YIELD_TO_REPLICA_MICROSECONDS)
     if (busy) continue
     if (isStopping()) {
       endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
@@ -136,7 +141,7 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
     if (microseconds > 0) {
       // Sleeping to collect more datagrams also delays the responses to committed announces. In return, the
       // replica thread need not wake this worker.
-      sleep(microseconds)
+      sleepMicroseconds(microseconds)
       coalescer.recordSleep(monotonicMs() - now)
       continue
     }

@@ -1,5 +1,6 @@
-// Batches pieces for multi-buffer SHA-1 (see multi-buffer.ts). A complete piece waits briefly for others of
-// the same length. A batch is flushed when it is full, has no memory for another piece, or stops growing.
+// Batches pieces for multi-buffer SHA-1 (lib/native/multi-buffer.ts). A complete piece waits briefly for
+// others of the same length. A batch is flushed when it is full, has no memory for another piece, or stops
+// growing.
 
 import {
   type HashInputChunks,
@@ -7,7 +8,7 @@ import {
   hashManyAsync,
   optimalLaneCount,
   totalBytesOf,
-} from './multi-buffer.ts'
+} from '@skep/native/multi-buffer.ts'
 
 /** Time that a batch waits for another piece. At high download rates, the next piece arrives sooner. */
 const WAIT_FOR_NEXT_PIECE_MS = 10

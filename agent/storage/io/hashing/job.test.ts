@@ -8,8 +8,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { LEAF_BYTES, leavesOf, merkleRoot } from '../../../../lib/wire/bittorrent/merkle.ts'
+import { hashLeaves } from './hash.ts'
 import { HASH_BYTES_BY_KIND, type HashKind, runHashJob } from './job.ts'
-import { hashLeaves } from './multi-buffer.ts'
 
 const PIECE_BYTES = 4 * LEAF_BYTES
 const computeDigest = (name: string, bytes: Uint8Array): Buffer => createHash(name).update(bytes).digest()

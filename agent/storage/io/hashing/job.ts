@@ -3,9 +3,9 @@
 
 import { createHash, type Hash } from 'node:crypto'
 import { readSync } from 'node:fs'
+import { hashMany, optimalLaneCount } from '@skep/native/multi-buffer.ts'
 import { merkleRoot, NODE_BYTES, treeWidthFor } from '../../../../lib/wire/bittorrent/merkle.ts'
-import { hash } from './hash.ts'
-import { hashLeaves, hashMany, optimalLaneCount } from './multi-buffer.ts'
+import { hash, hashLeaves } from './hash.ts'
 
 export type HashJob = {
   /** The consecutive byte ranges to hash, in order. */

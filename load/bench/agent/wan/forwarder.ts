@@ -5,8 +5,8 @@
 import { closeSync, writeSync } from 'node:fs'
 import { setPriority } from 'node:os'
 import { parentPort, receiveMessageOnPort } from 'node:worker_threads'
+import { Poller, read } from '@skep/native/poll.ts'
 import { Line, type LineOptions } from './line.ts'
-import { poll, read } from './system-calls.ts'
 
 /** Connects a TUN interface. `address` is its IPv4 address as a big-endian number. */
 export type AttachMessage = {
@@ -16,8 +16,6 @@ export type AttachMessage = {
   readonly down: LineOptions
 }
 
-const POLLIN = 1
-const POLLERR = 8
 const MAX_POLL_MS = 20
 const MAX_PACKETS_PER_READ_BURST = 512
 const IPV4_DESTINATION_OFFSET = 16
@@ -30,7 +28,7 @@ const pauseWord = new Int32Array(new SharedArrayBuffer(4))
 
 function readPackets({ fd, up }: Attachment): void {
   for (let i = 0; i < MAX_PACKETS_PER_READ_BURST; i++) {
-    const length = Number(read(fd, readBuffer, readBuffer.length))
+    const length = read(fd, readBuffer, readBuffer.length)
     if (length <= 0) return
     if (readBuffer[0]! >> 4 === 4) up.send(Buffer.from(readBuffer.subarray(0, length)), performance.now())
   }
@@ -49,16 +47,15 @@ function writePacket(fd: number, packet: Buffer): void {
 
 function forwardOnce(): void {
   const list = [...attachments]
-  const entries = Int32Array.from(list.flatMap(([, { fd }]) => [fd, POLLIN]))
+  const poller = new Poller(list.map(([, { fd }]) => fd))
   const nextMs = Math.min(...list.map(([, { up, down }]) => Math.min(up.nextArrivalMs, down.nextArrivalMs)))
-  poll(entries, list.length, Math.max(0, Math.min(MAX_POLL_MS, Math.ceil(nextMs - performance.now()))))
+  poller.wait(Math.max(0, Math.min(MAX_POLL_MS, Math.ceil(nextMs - performance.now()))))
   for (const [i, [address, attachment]] of list.entries()) {
-    const events = entries[2 * i + 1]! >>> 16
     // The kernel reports an error once the interface has been deleted.
-    if (events & POLLERR) {
+    if (poller.hasFailed(i)) {
       attachments.delete(address)
       closeSync(attachment.fd)
-    } else if (events & POLLIN) readPackets(attachment)
+    } else if (poller.isReady(i)) readPackets(attachment)
   }
   const nowMs = performance.now()
   for (const { up } of attachments.values()) up.deliver(nowMs, route)

@@ -4,10 +4,10 @@
 import { closeSync, mkdirSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { Worker } from 'node:worker_threads'
+import { enterNetworkNamespace, openTunInterface } from '@skep/native/namespaces.ts'
 import { runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
 import { loadNatRules, type MiniupnpdOptions, startMiniupnpd } from '@skep/testing/harness/router.ts'
 import type { AttachMessage } from './forwarder.ts'
-import { enterNetworkNamespace, openTunInterface } from './system-calls.ts'
 
 export type HostOptions = {
   readonly upMegabits: number

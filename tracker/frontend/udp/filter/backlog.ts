@@ -5,7 +5,8 @@
 // An entry holds the arrival time, the datagram's length, its address, control and route slots
 // (tracker/frontend/udp/socket/slots.ts), and its payload.
 
-import { type Inbox, SOCKADDR_WORDS } from '../socket/slots.ts'
+import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import type { Inbox } from '../socket/slots.ts'
 
 /**
  * Size of the ring of deferred datagrams in 32-bit words, a power of two. That is 4 MiB, or about 25,000

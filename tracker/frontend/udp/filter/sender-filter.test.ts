@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { RateLimiter } from '../../../announce/ratelimit/rate-limiter.ts'
 import { createTopTalkersBuffer } from '../../../announce/ratelimit/top-talkers.ts'
@@ -16,7 +17,7 @@ import {
   HEAVY_SENDER_DEFERRED,
   HEAVY_SENDER_DROPPED,
 } from '../socket/counters.ts'
-import { Inbox, PROXY_ROUTE_WORDS, SOCKADDR_WORDS } from '../socket/slots.ts'
+import { Inbox, PROXY_ROUTE_WORDS } from '../socket/slots.ts'
 import { HeavySenderBacklog } from './backlog.ts'
 import { SenderFilter } from './sender-filter.ts'
 

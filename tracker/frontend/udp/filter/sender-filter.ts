@@ -3,6 +3,7 @@
 // Reading a datagram costs a fifth of responding to it, so this keeps the shared kernel queue short. While no
 // network is denied and nothing queues, datagrams are only sampled.
 
+import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { RateLimiter } from '../../../announce/ratelimit/rate-limiter.ts'
 import { SenderCounters } from '../../../announce/ratelimit/senders.ts'
 import {
@@ -20,7 +21,7 @@ import {
   HEAVY_SENDER_DROPPED,
   type UdpCounterArray,
 } from '../socket/counters.ts'
-import { type Inbox, SOCKADDR_WORDS } from '../socket/slots.ts'
+import type { Inbox } from '../socket/slots.ts'
 import type { HeavySenderBacklog } from './backlog.ts'
 
 /**

@@ -3,6 +3,7 @@
 // prevent amplification, a sender without a valid connection ID never gets more bytes than it sent. The `ip`
 // field is ignored, and BEP 41 options are read only if passkeys are enabled (passkeys.ts).
 
+import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
 import { MISSING_CREDENTIAL, PASSKEY_NOT_SENT_OVER_UDP } from '../../../announce/auth/rejections.ts'
 import { ANNOUNCE_REQUEST, MULTICAST, SCRAPE_REQUEST, UDP } from '../../../announce/counts.ts'
@@ -25,7 +26,7 @@ import {
   SWARM_READ_CONFLICTS,
   type UdpCounterArray,
 } from '../socket/counters.ts'
-import { type Inbox, type Outbox, SOCKADDR_WORDS } from '../socket/slots.ts'
+import type { Inbox, Outbox } from '../socket/slots.ts'
 import * as bep15 from './constants.ts'
 import type { ForwardedRequests } from './forwarded.ts'
 import { UrlDataReader } from './passkeys.ts'

@@ -2,6 +2,7 @@
 // They are either received datagrams or committed changes. Announces that were not prefetched are processed
 // normally.
 
+import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import * as wire from '@skep/wire/tracker/udp-tracker.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from '../../../swarm/machine/prefetch.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
@@ -13,7 +14,7 @@ import {
 } from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { ChangeRing } from '../../../threads/ring.ts'
-import { type Inbox, SOCKADDR_WORDS } from '../socket/slots.ts'
+import type { Inbox } from '../socket/slots.ts'
 import { ACTION_ANNOUNCE } from './constants.ts'
 
 const { ANNOUNCE_BYTES } = wire

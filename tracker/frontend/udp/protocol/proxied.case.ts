@@ -22,7 +22,7 @@ import {
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { allocateFrontEndRings } from '../../../threads/producer.ts'
 import { LocalReplica } from '../local-replica.case.ts'
-import { createEventFd, startUdpWorkers, UdpOpenError } from '../start.ts'
+import { createWakeupEventFd, startUdpWorkers, UdpOpenError } from '../start.ts'
 
 const CLIENT_ADDRESSES = ['5.6.7.8', '2a01::7'] as const
 
@@ -32,8 +32,8 @@ async function setUp(
 ) {
   const replica = new LocalReplica(16 << 20)
   const ringBuffersByWorker = [
-    allocateFrontEndRings(64, 64, useDgram ? -1 : await createEventFd()),
-    allocateFrontEndRings(64, 64, useDgram ? -1 : await createEventFd()),
+    allocateFrontEndRings(64, 64, useDgram ? -1 : createWakeupEventFd()),
+    allocateFrontEndRings(64, 64, useDgram ? -1 : createWakeupEventFd()),
   ]
   for (const producer of ringBuffersByWorker) replica.attachWorkerRings(producer)
   replica.start()

@@ -10,6 +10,7 @@
 //   16     that port, and a flag for responding with an SPP header
 //   18-19  arrival time (float64)
 
+import { AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { LOCAL, ProxyHeader, SPP, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import {
   FROM_UNTRUSTED_PROXY,
@@ -20,13 +21,11 @@ import {
 import { type CidrSet, trustedProxiesFor } from '../socket/networks.ts'
 import type { ProxyPortOptions } from '../socket/open.ts'
 import {
-  AF_INET6,
   ARRIVAL_TIME_WORD_OFFSET,
   Inbox,
   MAX_DATAGRAM_BYTES,
   Outbox,
   PROXY_ROUTE_WORDS,
-  SOCKADDR_WORDS,
   saveReplyAddress,
 } from '../socket/slots.ts'
 import type { UdpSocket } from '../socket/socket.ts'

@@ -3,7 +3,8 @@
 // here hides a leader change from it. Connects are queued only until the connection ID key is known. Callers
 // drop requests that have waited too long.
 
-import { copyDatagram, Inbox, SOCKADDR_WORDS } from '../socket/slots.ts'
+import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import { copyDatagram, Inbox } from '../socket/slots.ts'
 import { ACTION_ANNOUNCE, ACTION_SCRAPE, looksLikeConnect } from './constants.ts'
 
 export class RequestQueue {

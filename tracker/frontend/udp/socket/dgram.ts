@@ -4,10 +4,11 @@
 // cannot count kernel drops.
 
 import { createSocket, type Socket } from 'node:dgram'
+import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { StallDetector } from '../../../threads/stall-detector.ts'
 import { monotonicMs } from '../../../threads/state.ts'
-import { AF_INET, AF_INET6, Inbox, Outbox, SOCKADDR_WORDS } from './slots.ts'
+import { Inbox, Outbox } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 
 export type EventDrivenSocket = UdpSocket & {

@@ -2,11 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
+import { AF_INET } from '@skep/native/sockaddr.ts'
 import { registerProxyPortTests } from '../protocol/proxied.case.ts'
-import { createEventFd } from '../start.ts'
+import { openUdp } from './mmsg.ts'
 import { registerSocketTests } from './socket.case.ts'
 
-const skip = (await createEventFd()) >= 0 ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
+const skip = hasNativeCalls() ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
 
 if (skip === false) {
   registerSocketTests('mmsg', { useDgram: false, respondsFromRequestDestination: true })
@@ -16,7 +18,6 @@ if (skip === false) {
 test('opening a socket throws EADDRNOTAVAIL for a non-local address and EINVAL for a host name', {
   skip,
 }, async () => {
-  const { openUdp } = await import('./mmsg.ts')
   const options = {
     port: 0,
     reusePort: false,
@@ -35,8 +36,6 @@ test('opening a socket throws EADDRNOTAVAIL for a non-local address and EINVAL f
 test('counts receive buffer drops and keeps sending after one datagram fails', {
   skip,
 }, async () => {
-  const { openUdp } = await import('./mmsg.ts')
-  const { AF_INET } = await import('./slots.ts')
   const options = {
     host: '127.0.0.1',
     port: 0,

@@ -2,9 +2,7 @@
 // Outbox for responses, both with fixed slots. The layouts are the kernel's, and mmsg.ts passes these buffers
 // to it directly, so nothing is copied. Requires a little-endian machine.
 //
-// An address slot (8 words) is a sockaddr, with port and address in network order:
-//   IPv4  0 family (low half) and port (high half)   1 address
-//   IPv6  0 family and port   1 flow label   2-5 address   6 scope
+// An address slot (8 words) is a sockaddr, as described in lib/native/sockaddr.ts.
 //
 // A control slot (8 or 10 words) is one control message with the local address of the request, so that the
 // response is sent from it (IP_PKTINFO in ip(7), IPV6_PKTINFO in ipv6(7)). Words 0-3 are its header, followed
@@ -15,11 +13,8 @@
 // The length of received datagram i is at lengths[i * 16 + 14], and that of response o at lengths[o * 4 + 2].
 // These are fields of the structures that recvmmsg(2) and sendmmsg(2) take.
 
-/** The values of AF_INET and AF_INET6 on Linux. */
-export const AF_INET = 2
-export const AF_INET6 = 10
+import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 
-export const SOCKADDR_WORDS = 8
 const IPV4_PKTINFO_WORDS = 8
 const IPV6_PKTINFO_WORDS = 10
 

@@ -19,7 +19,7 @@ import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../../threads/producer.ts'
 import { SERVING, WAITING_FOR_LEADER_OR_LEASE } from '../../../threads/state.ts'
 import { LocalReplica } from '../local-replica.case.ts'
-import { createEventFd, startUdpWorkers, UdpOpenError, type UdpWorkers } from '../start.ts'
+import { createWakeupEventFd, startUdpWorkers, UdpOpenError, type UdpWorkers } from '../start.ts'
 import type { WorkerLimits } from '../worker-messages.ts'
 import type { UdpCounter } from './counters.ts'
 
@@ -56,7 +56,7 @@ async function setUp(
     const producer = allocateFrontEndRings(
       options.changeRingCapacity ?? 1024,
       1024,
-      traits.useDgram ? -1 : await createEventFd(),
+      traits.useDgram ? -1 : createWakeupEventFd(),
     )
     ringBuffersByWorker.push(producer)
     replica.attachWorkerRings(producer)
@@ -352,7 +352,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     const w = await setUp(traits, [LOOPBACK], { workers: process.platform === 'linux' ? 2 : 1 })
     // Workers share a port through SO_REUSEPORT, but must not share it with another tracker.
     const producers = [1, 2].map(async () =>
-      allocateFrontEndRings(16, 16, traits.useDgram ? -1 : await createEventFd()),
+      allocateFrontEndRings(16, 16, traits.useDgram ? -1 : createWakeupEventFd()),
     )
     const again = startUdpWorkers({
       hosts: [LOOPBACK],

@@ -2,17 +2,16 @@
 //
 // Each round of a hash depends on the previous one. A CPU with SHA extensions can therefore compute two
 // hashes in little more than the time of one. With AVX2, eight hashes take the time of two or three. Node's
-// OpenSSL exports functions for both, but Node has no API for them, so they are called through FFI. If they
-// are unavailable, inputs are hashed sequentially.
+// OpenSSL exports functions for both, but they are private, so they are checked before use
+// (docs/development/node-upgrade.md). If they are unavailable, inputs are hashed sequentially.
 
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import { LEAF_BYTES, leavesOf, NODE_BYTES } from '../../../../lib/wire/bittorrent/merkle.ts'
-import { type FfiLibrary, loadFfiLibrary } from '../../fs/native.ts'
-import { hash } from './hash.ts'
+import { declareFunction, hasNativeCalls } from './koffi.ts'
+import { addressOf, allocateWords } from './memory.ts'
 
 /** Maximum number of inputs that are hashed in parallel. */
-const MAX_LANES = 8
+export const MAX_LANES = 8
 /** The optimal and the smallest worthwhile number of lanes, by CPU flag. The first supported flag applies. */
 const LANE_COUNTS_BY_CPU = [
   { flag: 'sha_ni', optimalLanes: 2, minLanes: 2 },
@@ -31,65 +30,53 @@ type Algorithm = keyof typeof INITIAL_HASH_VALUES
 /** The consecutive parts of one input. Every part except the last must be a multiple of 64 bytes. */
 export type HashInputChunks = readonly Uint8Array[]
 
-/**
- * Bindings for OpenSSL's `sha1_multi_block` and `sha256_multi_block`. Their arguments are the state, the
- * input descriptors, and the number of four-lane groups (1 or 2).
- */
-type NativeBindings = FfiLibrary & {
-  readonly laneCounts: (typeof LANE_COUNTS_BY_CPU)[number]
-  readonly multiBlockFunctions: Readonly<Record<Algorithm, ReturnType<FfiLibrary['bindCFunction']>>>
+/** The arguments are the state, the input descriptors, and the number of four-lane groups (1 or 2). */
+const MULTI_BLOCK_FUNCTIONS = {
+  sha1: declareFunction('void sha1_multi_block(uintptr_t state, uintptr_t inputs, int groups)'),
+  sha256: declareFunction('void sha256_multi_block(uintptr_t state, uintptr_t inputs, int groups)'),
 }
 /** Below this size per input, hashing on another thread costs more than it saves. */
 const MIN_BYTES_FOR_THREAD_POOL = 128 * 1024
 const WORDS_PER_LANE_DESCRIPTOR = 4
+/** The space for each of OpenSSL's structures. It is ample, in case a later version's are larger. */
+const STRUCTURE_WORDS = 1024
 
-/**
- * OpenSSL's multi-buffer hash functions, loaded on first use. Null if they are missing or fail the self-test.
- */
-let nativeBindings: NativeBindings | null | undefined
+const SEQUENTIAL = { optimalLanes: 1, minLanes: Number.POSITIVE_INFINITY }
+
+/** The lane counts of this CPU, which are determined at the first use. */
+let laneCounts: typeof SEQUENTIAL | undefined
 
 /**
  * Returns the best number of inputs to hash in parallel, or 1 if the native functions are missing or fail a
- * self-test.
+ * self-check.
  */
 export function optimalLaneCount(): number {
-  if (nativeBindings === undefined) {
-    nativeBindings = loadNativeBindings()
-    const known = Array.from({ length: MAX_LANES }, (_, i) => [Buffer.alloc(3 * SHA_BLOCK_BYTES + 5, i)])
-    const passesSelfTest = (name: Algorithm): boolean =>
-      hashMultiBuffer(name, known).every(
-        (digest, i) => Buffer.compare(digest, hash(name, known[i]![0]!)) === 0,
-      )
-    if (nativeBindings !== null && !(passesSelfTest('sha1') && passesSelfTest('sha256')))
-      nativeBindings = null
-  }
-  return nativeBindings?.laneCounts.optimalLanes ?? 1
+  return (laneCounts ??= findLaneCounts()).optimalLanes
 }
 
-function loadNativeBindings(): NativeBindings | null {
-  const { arch, platform, versions } = process
-  if (platform !== 'linux' || arch !== 'x64' || !/^3\./.test(versions.openssl)) return null
+function findLaneCounts(): typeof SEQUENTIAL {
+  if (process.arch !== 'x64' || !/^3\./.test(process.versions.openssl) || !hasNativeCalls()) return SEQUENTIAL
+  const known = Array.from({ length: MAX_LANES }, (_, i) => [Buffer.alloc(3 * SHA_BLOCK_BYTES + 5, i)])
+  const passesSelfCheck = (name: Algorithm): boolean =>
+    Buffer.concat(hashMultiBuffer(name, known)).equals(Buffer.concat(hashSequentially(name, known)))
   try {
     const processor = readFileSync('/proc/cpuinfo', 'utf8')
-    const laneCounts = LANE_COUNTS_BY_CPU.find(({ flag }) => processor.includes(` ${flag}`))
-    const native = loadFfiLibrary()
-    if (laneCounts === undefined || native === null) return null
-    const bind = (name: Algorithm) =>
-      native.bindCFunction(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
-    return {
-      ...native,
-      laneCounts,
-      multiBlockFunctions: { sha1: bind('sha1'), sha256: bind('sha256') },
-    }
+    const counts = LANE_COUNTS_BY_CPU.find(({ flag }) => processor.includes(` ${flag}`))
+    return counts && passesSelfCheck('sha1') && passesSelfCheck('sha256') ? counts : SEQUENTIAL
   } catch {
-    return null
+    return SEQUENTIAL
   }
 }
+
+const isWorthBatching = (inputs: readonly HashInputChunks[]): boolean =>
+  optimalLaneCount() > 1 && inputs.length >= laneCounts!.minLanes
 
 /** Hashes up to eight inputs of equal length with the fastest available method. */
 export function hashMany(name: Algorithm, inputs: readonly HashInputChunks[]): Uint8Array[] {
-  if (optimalLaneCount() > 1 && inputs.length >= nativeBindings!.laneCounts.minLanes)
-    return hashMultiBuffer(name, inputs)
+  return isWorthBatching(inputs) ? hashMultiBuffer(name, inputs) : hashSequentially(name, inputs)
+}
+
+function hashSequentially(name: Algorithm, inputs: readonly HashInputChunks[]): Uint8Array[] {
   return inputs.map((parts) => parts.reduce((digest, part) => digest.update(part), createHash(name)).digest())
 }
 
@@ -101,8 +88,7 @@ export async function hashManyAsync(
   name: Algorithm,
   inputs: readonly HashInputChunks[],
 ): Promise<Uint8Array[]> {
-  if (optimalLaneCount() === 1 || inputs.length < nativeBindings!.laneCounts.minLanes)
-    return hashMany(name, inputs)
+  if (!isWorthBatching(inputs)) return hashSequentially(name, inputs)
   const hasher = (idleHashers.pop() ?? new MultiBufferHash()).begin(name, inputs)
   for (let bytes = hasher.prepareContiguousBytes(); bytes > 0; bytes = hasher.prepareContiguousBytes())
     if (bytes < MIN_BYTES_FOR_THREAD_POOL) hasher.hashPreparedRange()
@@ -117,8 +103,6 @@ function hashMultiBuffer(name: Algorithm, inputs: readonly HashInputChunks[]): U
 }
 
 const idleHashers: MultiBufferHash[] = []
-/** Allocates a buffer large enough to be stored outside the V8 heap, so that its address is stable. */
-const allocateOffHeap = (): ArrayBuffer => new ArrayBuffer(4096)
 
 /**
  * State of one multi-buffer hash. It references all memory that OpenSSL accesses by address, which prevents
@@ -128,14 +112,14 @@ class MultiBufferHash {
   /**
    * `SHA1_MB_CTX` or `SHA256_MB_CTX`: the first state word of all eight lanes, then the second, and so on.
    */
-  private readonly laneHashStates = new Uint32Array(allocateOffHeap())
+  private readonly laneHashStates = allocateWords(STRUCTURE_WORDS)
   /** One `HASH_DESC` per lane: the input address and the number of blocks. */
-  private readonly laneInputDescriptors = new Uint32Array(allocateOffHeap())
+  private readonly laneInputDescriptors = allocateWords(STRUCTURE_WORDS)
   /** The final, padded blocks of each lane. */
-  private readonly finalBlocks = new Uint8Array(allocateOffHeap())
-  private readonly stateAddress = nativeBindings!.addressOf(this.laneHashStates)
-  private readonly descriptorsAddress = nativeBindings!.addressOf(this.laneInputDescriptors)
-  private readonly finalBlocksAddress = nativeBindings!.addressOf(this.finalBlocks)
+  private readonly finalBlocks = new Uint8Array(MAX_LANES * FINAL_BLOCKS_BYTES)
+  private readonly stateAddress = addressOf(this.laneHashStates)
+  private readonly descriptorsAddress = addressOf(this.laneInputDescriptors)
+  private readonly finalBlocksAddress = addressOf(this.finalBlocks)
   private algorithm: Algorithm = 'sha1'
   private laneReaders: LaneReader[] = []
   private bytesPerInput = 0
@@ -169,7 +153,7 @@ class MultiBufferHash {
   }
 
   hashPreparedRange(inThreadPool = false): unknown {
-    const native = nativeBindings!.multiBlockFunctions[this.algorithm]
+    const native = MULTI_BLOCK_FUNCTIONS[this.algorithm]
     const fourLaneGroupCount = this.laneReaders.length > MAX_LANES / 2 ? 2 : 1
     return (inThreadPool ? native.inThreadPool : native)(
       this.stateAddress,
@@ -200,27 +184,9 @@ class MultiBufferHash {
   private digestOfLane(lane: number): Uint8Array {
     const digest = Buffer.alloc(INITIAL_HASH_VALUES[this.algorithm].length * 4)
     for (let i = 0; i < digest.length / 4; i++)
-      digest.writeUInt32BE(this.laneHashStates[i * MAX_LANES + lane]!, i * 4)
+      digest.writeInt32BE(this.laneHashStates[i * MAX_LANES + lane]!, i * 4)
     return digest
   }
-}
-
-/**
- * Returns the concatenated SHA-256 hashes of the 16 KiB Merkle leaves (BEP 52), using multi-buffer hashing.
- */
-export function hashLeaves(bytes: Uint8Array): Uint8Array {
-  if (optimalLaneCount() === 1) return leavesOf(bytes, hash)
-  const leaves = new Uint8Array(Math.ceil(bytes.length / LEAF_BYTES) * NODE_BYTES)
-  const fullLeaves = Math.floor(bytes.length / LEAF_BYTES)
-  for (let leaf = 0; leaf < fullLeaves; ) {
-    const inputs: HashInputChunks[] = []
-    for (let i = leaf; i < fullLeaves && inputs.length < MAX_LANES; i++)
-      inputs.push([bytes.subarray(i * LEAF_BYTES, (i + 1) * LEAF_BYTES)])
-    for (const digest of hashMany('sha256', inputs)) leaves.set(digest, leaf++ * NODE_BYTES)
-  }
-  const rest = bytes.subarray(fullLeaves * LEAF_BYTES)
-  if (rest.length > 0) leaves.set(hash('sha256', rest), fullLeaves * NODE_BYTES)
-  return leaves
 }
 
 export const totalBytesOf = (parts: HashInputChunks): number =>
@@ -242,7 +208,7 @@ class LaneReader {
     while (this.bytesLeftInPart === 0) {
       const part = this.parts[++this.partIndex]!
       this.bytesLeftInPart = part.length
-      this.currentMemoryAddress = nativeBindings!.addressOf(part)
+      this.currentMemoryAddress = addressOf(part)
     }
     return this.bytesLeftInPart
   }

@@ -1,9 +1,6 @@
-// Bind mounts through libc, because the image has no `mount` program. This is the operator's only use of
-// koffi.
+// Bind mounts for the CSI plugin, whose image has no `mount` program.
 
-import { getSystemErrorName } from 'node:util'
-// biome-ignore lint/style/noRestrictedImports: this file wraps the package
-import koffi from 'koffi'
+import { declareFunction, errnoName } from './koffi.ts'
 
 // Flags of mount(2) and umount2(2).
 const MS_RDONLY_NOSUID_NODEV = 7
@@ -11,9 +8,8 @@ const MS_REMOUNT = 32
 const MS_BIND = 4096
 const MNT_DETACH = 2
 
-const libc = koffi.load(null)
-const mount = libc.func('int mount(str source, str target, str type, ulong flags, str data)')
-const umount = libc.func('int umount2(str target, int flags)')
+const mount = declareFunction('int mount(str source, str target, str type, ulong flags, str data)')
+const umount = declareFunction('int umount2(str target, int flags)')
 
 /**
  * Mounts the directory `source` on `target`, read-only. A remount does not propagate to the host, but a bind
@@ -31,13 +27,11 @@ export function mountReadOnly(source: string, target: string): void {
 
 /** Unmounts `target`, even if a process still uses it. Does nothing if it is not a mount point. */
 export function unmount(target: string): void {
-  if (umount(target, MNT_DETACH) !== 0 && !['EINVAL', 'ENOENT'].includes(lastErrorName()))
-    throw new Error(`cannot unmount ${target}: ${lastErrorName()}`)
+  if (umount(target, MNT_DETACH) !== 0 && !['EINVAL', 'ENOENT'].includes(errnoName()))
+    throw new Error(`cannot unmount ${target}: ${errnoName()}`)
 }
 
 function bind(source: string, target: string, flags: number): void {
   if (mount(source, target, null, MS_BIND | flags, null) !== 0)
-    throw new Error(`cannot mount ${target}: ${lastErrorName()}`)
+    throw new Error(`cannot mount ${target}: ${errnoName()}`)
 }
-
-const lastErrorName = (): string => getSystemErrorName(-koffi.errno())

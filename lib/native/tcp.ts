@@ -1,21 +1,15 @@
 // Accepts and serves TCP connections with system calls, because a Node.js socket object costs more than an
-// announce (docs/decisions/0050-http-without-sockets.md). No call blocks. Where native calls are unavailable
-// (threads/libc.ts), importing this module throws.
+// announce (docs/decisions/0050-http-without-sockets.md). No call blocks.
 
 import { type BoundSocket, Socket, type SocketConstructorOpts } from 'node:net'
 import { constants } from 'node:os'
-import * as libc from '../../threads/libc.ts'
-import { AF_INET } from '../udp/socket/slots.ts'
-import { type ClientAddress, clientAddressFromBytes } from './request/address.ts'
+import { checked, declareFunction, errno, loadKoffi } from './koffi.ts'
+import { addressOf, allocateWords } from './memory.ts'
+import { AF_INET, SOCKADDR_BYTES } from './sockaddr.ts'
+import { closeDescriptor, O_CLOEXEC, O_NONBLOCK, setOptions } from './sockets.ts'
 
-const { accept4, close, epollControl, epollWait, errno, recv, send, shutdown } = libc
 const { EAGAIN, EMFILE, ENFILE, ENOBUFS, ENOMEM } = constants.errno
 const OUT_OF_RESOURCES = [EMFILE, ENFILE, ENOBUFS, ENOMEM]
-const O_CLOEXEC = 0o2000000
-const O_NONBLOCK = 0o4000
-const IPPROTO_TCP = 6
-const TCP_NODELAY = 1
-const TCP_DEFER_ACCEPT = 9
 const MSG_NOSIGNAL = 0x4000
 const MSG_MORE = 0x8000
 const SHUT_WR = 1
@@ -24,32 +18,45 @@ const EPOLL_CTL_DEL = 2
 const EPOLLIN = 1
 /** A word of struct epoll_event that belongs to its `data` on both x64, where it is packed, and arm64. */
 const EPOLL_DATA_WORD = 2
-/** Size of struct sockaddr_in6 in bytes. */
-const SOCKADDR_BYTES = 28
 /** The word after the sockaddr in `scratch`, which holds its length. */
 const SOCKADDR_LENGTH_WORD = SOCKADDR_BYTES / 4
 
 /** Maximum number of ready descriptors that are handled per event loop iteration. */
 const MAX_EVENTS_PER_ITERATION = 32
 
-const { words: scratch, address: scratchAddress } = libc.allocateFixedAddressBuffer()
+const listen = declareFunction('int listen(int fd, int backlog)')
+const accept4 = declareFunction('int accept4(int fd, uintptr_t address, uintptr_t length, int flags)')
+const recv = declareFunction('int64_t recv(int fd, uintptr_t bytes, size_t length, int flags)')
+const send = declareFunction('int64_t send(int fd, uintptr_t bytes, size_t length, int flags)')
+const shutdown = declareFunction('int shutdown(int fd, int how)')
+const epollCreate = declareFunction('int epoll_create1(int flags)')
+const epollControl = declareFunction('int epoll_ctl(int epoll, int operation, int fd, uintptr_t event)')
+const epollWait = declareFunction('int epoll_wait(int epoll, uintptr_t events, int count, int timeout)')
+
+const scratch = allocateWords(16)
 const ipv4Bytes = new Uint8Array(scratch.buffer, 4, 4)
 const ipv6Bytes = new Uint8Array(scratch.buffer, 8, 16)
 /** Holds the bytes of one `recv` or `send`. */
 const buffer = Buffer.allocUnsafeSlow(32 * 1024)
-const bufferAddress = libc.pointerTo(buffer)
+/** A `DescriptorPoller` sets these addresses, so that importing this module needs no native calls. */
+let scratchAddress = 0
+let bufferAddress = 0
 
 export type DescriptorHandler = {
-  /** Called when `dispatch` has work to do. It must only schedule that call (see `watchReadable`). */
+  /**
+   * Called when `dispatch` has work to do. It must only schedule that call with `setImmediate`, because Koffi
+   * discards its exceptions and does not run its microtasks.
+   */
   onDescriptorsReady(): void
-  onDescriptor(descriptor: Descriptor, client: ClientAddress): void
+  /** `clientIp` has 4 or 16 bytes, and is valid only until the next call into this module. */
+  onDescriptor(descriptor: Descriptor, clientIp: Uint8Array): void
   /** Called when a connection cannot be accepted for lack of descriptors or memory. */
   refuseConnections(): void
 }
 
 /** An epoll instance with the listening sockets and the idle connections of one port. */
 export class DescriptorPoller {
-  private readonly fd = checked(libc.epollCreate(O_CLOEXEC), 'epoll_create1')
+  private readonly fd = checked(epollCreate(O_CLOEXEC), 'epoll_create1')
   private readonly callbacksByFd = new Map<number, () => void>()
   private readonly handler: DescriptorHandler
   private readonly watcher: { close(): void }
@@ -57,7 +64,9 @@ export class DescriptorPoller {
 
   constructor(handler: DescriptorHandler) {
     this.handler = handler
-    this.watcher = libc.watchReadable(this.fd, () => {
+    scratchAddress = addressOf(scratch)
+    bufferAddress = addressOf(buffer)
+    this.watcher = loadKoffi().node.poll(this.fd, () => {
       this.isReady = true
       handler.onDescriptorsReady()
     })
@@ -73,10 +82,8 @@ export class DescriptorPoller {
     try {
       // Connections inherit TCP_NODELAY. TCP_DEFER_ACCEPT waits up to 1 s for the first bytes of a
       // connection.
-      scratch[0] = 1
-      for (const option of [TCP_NODELAY, TCP_DEFER_ACCEPT])
-        checked(libc.setsockopt(fd, IPPROTO_TCP, option, scratchAddress, 4), 'setsockopt')
-      checked(libc.listen(fd, backlog), 'listen')
+      setOptions(fd, { TCP_NODELAY: 1, TCP_DEFER_ACCEPT: 1 })
+      checked(listen(fd, backlog), 'listen')
       checked(
         this.watch(fd, () => this.accept(fd)),
         'epoll_ctl',
@@ -100,8 +107,8 @@ export class DescriptorPoller {
     scratch[SOCKADDR_LENGTH_WORD] = SOCKADDR_BYTES
     const fd = accept4(listener, scratchAddress, scratchAddress + SOCKADDR_BYTES, O_CLOEXEC | O_NONBLOCK)
     if (fd >= 0) {
-      const client = clientAddressFromBytes((scratch[0]! & 0xffff) === AF_INET ? ipv4Bytes : ipv6Bytes)
-      this.handler.onDescriptor(new Descriptor(fd, this), client)
+      const clientIp = (scratch[0]! & 0xffff) === AF_INET ? ipv4Bytes : ipv6Bytes
+      this.handler.onDescriptor(new Descriptor(fd, this), clientIp)
     } else if (OUT_OF_RESOURCES.includes(errno())) this.handler.refuseConnections()
   }
 
@@ -122,7 +129,7 @@ export class DescriptorPoller {
   close(): void {
     this.isReady = false
     this.watcher.close()
-    close(this.fd)
+    closeDescriptor(this.fd)
   }
 }
 
@@ -173,13 +180,6 @@ export class Descriptor {
 
   close(): void {
     this.poller.unwatch(this.fd)
-    close(this.fd)
+    closeDescriptor(this.fd)
   }
-}
-
-/** Returns the result of a system call, or throws if it has failed. */
-function checked(result: number, call: string): number {
-  if (result >= 0) return result
-  const code = libc.lastErrnoName()
-  throw Object.assign(new Error(`${call} failed with ${code}`), { code })
 }
