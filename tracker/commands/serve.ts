@@ -19,6 +19,7 @@ import { type RunningReplica, runReplica } from '../server/startup/replica.ts'
 import type { StandbyReplica } from '../server/startup/standby.ts'
 import type { Settings } from '../swarm/table/settings.ts'
 import { forceExitIfFileReadHangs } from '../threads/exit.ts'
+import { startMemoryTrimming } from '../threads/release-memory.ts'
 
 /** Describes a replica that serves. `skep tracker` sends it to a parent process with an IPC channel. */
 export type ServingReplica = Pick<Settings, 'allowPrivate' | 'passkeys'> & {
@@ -77,10 +78,7 @@ export async function serveReplica(
   }
   // These affect the whole process, so the library leaves them out.
   collectGarbageAfterStartup()
-  void import('../threads/release-memory.ts').then(
-    (native) => native.startMemoryTrimming(),
-    () => {},
-  )
+  startMemoryTrimming()
   try {
     const { startupSignal: signal } = signals
     const running = await Promise.race([
