@@ -139,7 +139,7 @@ export class Relay {
     const { eventCounts, clusterMessageBuilder } = this.options
     const { inbox } = groupSocket.socket
     const at = i * inbox.strideWords * 4
-    const length = inbox.lengths[i * 16 + 14]!
+    const length = inbox.lengthOf(i)
     const kind = datagramKindOf(inbox.bytes, at, length)
     if (kind === DISCOVERY_QUERY) this.onDiscoveryQuery(groupSocket, i, length, arrivedMs)
     else if (kind === NEIGHBOR_MESSAGE) {
@@ -201,7 +201,7 @@ export class Relay {
       const silent = this.isReplicaUnresponsive
       const head = this.replicaConnection.parseResponseHeader(i, systemClocks.monotonicMs)
       const at = i * inbox.strideWords * 4
-      const length = inbox.lengths[i * 16 + 14]!
+      const length = inbox.lengthOf(i)
       if (head === 0) eventCounts.unexpectedReplies++
       else if (silent) onReplicaResponding()
       if (head === 0 || !lastResponseProxyHeader.isToMulticast) continue
@@ -253,7 +253,7 @@ export class Relay {
     }
     const at = o * outbox.strideWords * 4
     for (let b = 0; b < length; b++) outbox.bytes[at + b] = bytes[from + b]!
-    outbox.lengths[o * 4 + 2] = length
+    outbox.setLength(o, length)
   }
 
   private get lastResponseProxyHeader(): ReplicaUpstream['lastResponseProxyHeader'] {
@@ -276,7 +276,7 @@ export class Relay {
       const { outbox } = socket
       writeEndpoint(outbox.recipients, 0, groupEndpoint, this.networkInterface.index)
       outbox.bytes.set(announcement)
-      outbox.lengths[2] = announcement.length
+      outbox.setLength(0, announcement.length)
       outbox.queuedCount = 1
       eventCounts.sendErrors += 1 - socket.send()
     }

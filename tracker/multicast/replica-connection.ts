@@ -62,7 +62,7 @@ export class ReplicaUpstream {
     const at = o * outbox.strideWords * 4
     const head = writeProxyV2(outbox.bytes, at, client, clientPort, to, toPort, arrivedMs)
     for (let b = 0; b < length; b++) outbox.bytes[at + head + b] = bytes[from + b]!
-    outbox.lengths[o * 4 + 2] = head + length
+    outbox.setLength(o, head + length)
   }
 
   /** Flushes the queue and returns the number of datagrams that could not be sent. */
@@ -81,11 +81,7 @@ export class ReplicaUpstream {
     // Compare the sender with the replica's address. An IPv4 sockaddr has only two meaningful 32-bit words.
     const words = (inbox.senders[f]! & 0xffff) === AF_INET ? 2 : 6
     for (let w = 0; w < words; w++) if (inbox.senders[f + w] !== this.replicaAddressWords[w]) return 0
-    const head = this.lastResponseProxyHeader.read(
-      inbox.bytes,
-      i * inbox.strideWords * 4,
-      inbox.lengths[i * 16 + 14]!,
-    )
+    const head = this.lastResponseProxyHeader.read(inbox.bytes, i * inbox.strideWords * 4, inbox.lengthOf(i))
     if (head === 0 || this.lastResponseProxyHeader.kind !== SPP) return 0
     this.lastResponseAtMs = nowMs
     return head

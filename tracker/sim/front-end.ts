@@ -58,7 +58,7 @@ class InMemoryUdpSocket implements UdpSocket {
     const { inbox } = this
     taken.forEach(({ from, bytes }, i) => {
       inbox.bytes.set(bytes, i * inbox.strideWords * 4)
-      inbox.lengths[i * 16 + 14] = bytes.length
+      inbox.setLength(i, bytes.length)
       const at = i * SOCKADDR_WORDS
       inbox.senders[at] = from.port << 16
       from.address.forEach((word, w) => {
@@ -77,7 +77,7 @@ class InMemoryUdpSocket implements UdpSocket {
       const address =
         family === 4 ? [outbox.recipients[at + 1]!] : [...outbox.recipients.subarray(at + 2, at + 6)]
       const from = o * outbox.strideWords * 4
-      const bytes = outbox.bytes.slice(from, from + outbox.lengths[o * 4 + 2]!)
+      const bytes = outbox.bytes.slice(from, from + outbox.lengthOf(o))
       this.onSent({ family, address, port: outbox.recipients[at]! >>> 16 }, bytes)
     }
     return n

@@ -126,7 +126,7 @@ function compareVerificationTimes(
   return bench.compare('verification', cases, async ({ passkey }) => {
     const datagram = announceDatagram(passkey)
     inbox.bytes.set(datagram)
-    inbox.lengths[14] = datagram.length
+    inbox.setLength(0, datagram.length)
     return { 'time, ns': median(Array.from({ length: BLOCKS_PER_ROUND }, timeBlock)) }
   })
 }

@@ -113,7 +113,7 @@ export function createPacketFixture(
       const inbox = boxes[family]
       const length = Math.min(datagram.length, MAX_DATAGRAM_BYTES)
       inbox.bytes.set(datagram.subarray(0, length))
-      inbox.lengths[14] = length
+      inbox.setLength(0, length)
       const raw = new Uint8Array(inbox.senders.buffer, inbox.senders.byteOffset, SOCKADDR_WORDS * 4)
       inbox.senders[0] = family === 4 ? AF_INET : AF_INET6
       raw[2] = port >>> 8

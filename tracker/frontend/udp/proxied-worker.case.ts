@@ -49,7 +49,7 @@ function socketInMemory() {
       const batch = arriving.splice(0, BATCH_SIZE)
       for (const [i, { from, port, bytes }] of batch.entries()) {
         inbox.bytes.set(bytes, i * inbox.strideWords * 4)
-        inbox.lengths[i * 16 + 14] = bytes.length
+        inbox.setLength(i, bytes.length)
         inbox.senders[i * SOCKADDR_WORDS] = AF_INET
         raw(inbox.senders).set([port >> 8, port & 255, ...from], i * SOCKADDR_WORDS * 4 + 2)
       }
@@ -62,7 +62,7 @@ function socketInMemory() {
         const to = raw(outbox.recipients).subarray(o * SOCKADDR_WORDS * 4)
         sent.push({
           to: `${[...to.subarray(4, 8)].join('.')}:${(to[2]! << 8) | to[3]!}`,
-          bytes: outbox.bytes.slice(at, at + outbox.lengths[o * 4 + 2]!),
+          bytes: outbox.bytes.slice(at, at + outbox.lengthOf(o)),
         })
       }
       outbox.queuedCount = 0

@@ -53,7 +53,7 @@ function socketInMemory() {
       const batch = arriving.splice(0, BATCH_SIZE)
       for (const [i, bytes] of batch.entries()) {
         inbox.bytes.set(bytes, i * inbox.strideWords * 4)
-        inbox.lengths[i * 16 + 14] = bytes.length
+        inbox.setLength(i, bytes.length)
         inbox.senders[i * 8] = AF_INET
         inbox.senders[i * 8 + 1] = 0x05060708
       }
@@ -63,7 +63,7 @@ function socketInMemory() {
       const n = outbox.queuedCount
       for (let o = 0; o < n; o++) {
         const at = o * outbox.strideWords * 4
-        sent.push(outbox.bytes.slice(at, at + outbox.lengths[o * 4 + 2]!))
+        sent.push(outbox.bytes.slice(at, at + outbox.lengthOf(o)))
       }
       outbox.queuedCount = 0
       return n

@@ -296,7 +296,7 @@ export class WorkerLoop {
   private dropExpiredRequests({ socket: { inbox }, socketIndex }: SocketState, n: number): void {
     for (let i = 0; i < n; i++) {
       if (!looksLikeRequest(inbox, i) || looksLikeConnect(inbox, i)) continue
-      inbox.lengths[i * 16 + 14] = -1
+      inbox.setLength(i, -1)
       this.options.packetHandler.countDropped(inbox, i, socketIndex, EXPIRED)
     }
   }
@@ -314,7 +314,7 @@ export class WorkerLoop {
     const { inbox } = socketState.socket
     const since = this.leaderSinceMs()
     for (let i = 0; i < n; i++) {
-      if (inbox.lengths[i * 16 + 14]! < 0) continue
+      if (inbox.lengthOf(i) < 0) continue
       if (serving && since === Number.POSITIVE_INFINITY) counts[MULTICAST_DROPPED_BY_FOLLOWER]!++
       else if (serving) this.handleMulticast(socketState, inbox, i, since)
       else this.queueUntilLease(socketState, inbox, i, inbox.arrivedMs(i))
@@ -344,7 +344,7 @@ export class WorkerLoop {
     if (!packetHandler.pipeline.routes.isSharded) return true
     const { queue } = packetHandler.forwarded!
     const w = i * inbox.strideWords
-    const hasInfoHash = inbox.words[w + 2] === ACTION_ANNOUNCE && inbox.lengths[i * 16 + 14]! >= 36
+    const hasInfoHash = inbox.words[w + 2] === ACTION_ANNOUNCE && inbox.lengthOf(i) >= 36
     if (hasInfoHash) return queue.servesTorrent(inbox.words, w + 4)
     return queue.isLowestLiveShard
   }

@@ -6,7 +6,7 @@
 // (tracker/frontend/udp/socket/slots.ts), and its payload.
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
-import type { Inbox } from '../socket/slots.ts'
+import { type Inbox, lengthIndexOf } from '../socket/slots.ts'
 
 /**
  * Size of the ring of deferred datagrams in 32-bit words, a power of two. That is 4 MiB, or about 25,000
@@ -47,14 +47,14 @@ export class HeavySenderBacklog {
       BACKLOG_CAPACITY_WORDS - (32 - Math.clz32(recentRequestCount)) * QUOTA_WORDS_CUT_PER_RATE_DOUBLING
     )
       return false
-    const { lengths, pktinfoWords, proxyRouteWords } = inbox
+    const { pktinfoWords, proxyRouteWords } = inbox
     if (this.ringStorage.length === 0) this.ringStorage = new Int32Array(BACKLOG_CAPACITY_WORDS)
     this.ringStorage[(this.oldestWordOffset + this.usedWords++) & (BACKLOG_CAPACITY_WORDS - 1)] = nowMs
-    this.appendWords(lengths, i * 16 + 14, 1)
+    this.appendWords(inbox.headers, lengthIndexOf(i), 1)
     this.appendWords(inbox.senders, i * SOCKADDR_WORDS, SOCKADDR_WORDS)
     this.appendWords(inbox.pktinfo, i * pktinfoWords, pktinfoWords)
     this.appendWords(inbox.proxyRoutes, i * proxyRouteWords, proxyRouteWords)
-    this.appendWords(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
+    this.appendWords(inbox.words, i * inbox.strideWords, (inbox.lengthOf(i) + 3) >> 2)
     this.datagramCount++
     this.pushCount = (this.pushCount + 1) | 0
     return true
@@ -83,12 +83,12 @@ export class HeavySenderBacklog {
   moveOldestToInbox(inbox: Inbox, i: number, nowMs: number): number {
     const waitedMs = (nowMs - this.ringStorage[this.oldestWordOffset++]!) | 0
     this.usedWords--
-    const { lengths, pktinfoWords, proxyRouteWords } = inbox
-    this.takeOldestWords(lengths, i * 16 + 14, 1)
+    const { pktinfoWords, proxyRouteWords } = inbox
+    this.takeOldestWords(inbox.headers, lengthIndexOf(i), 1)
     this.takeOldestWords(inbox.senders, i * SOCKADDR_WORDS, SOCKADDR_WORDS)
     this.takeOldestWords(inbox.pktinfo, i * pktinfoWords, pktinfoWords)
     this.takeOldestWords(inbox.proxyRoutes, i * proxyRouteWords, proxyRouteWords)
-    this.takeOldestWords(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
+    this.takeOldestWords(inbox.words, i * inbox.strideWords, (inbox.lengthOf(i) + 3) >> 2)
     // Once the ring is empty, restart at its front, which is likely to be in the CPU cache.
     if (--this.datagramCount === 0) this.oldestWordOffset = 0
     return waitedMs

@@ -42,7 +42,7 @@ function setUp(family: 4 | 6, floodThreshold = 1000) {
     addresses.forEach((text, i) => {
       const raw = parseNetwork(text)!.subarray(family === 4 ? 16 : 4)
       from.set(raw, i * SOCKADDR_WORDS * 4 + (family === 4 ? 4 : 8))
-      inbox.lengths[i * 16 + 14] = 98
+      inbox.setLength(i, 98)
       inbox.words[i * inbox.strideWords + 2] = ACTION_ANNOUNCE
       inbox.words[i * inbox.strideWords + 20] = event
       inbox.words[i * inbox.strideWords] = sent.push(text) - 1
@@ -54,7 +54,7 @@ function setUp(family: 4 | 6, floodThreshold = 1000) {
       backlog,
       nowMs,
     )
-    const served = arrayOfLength(n, (i) => i).filter((i) => inbox.lengths[i * 16 + 14]! >= 0)
+    const served = arrayOfLength(n, (i) => i).filter((i) => inbox.lengthOf(i) >= 0)
     return served.map((i) => sent[inbox.words[i * inbox.strideWords]!]!)
   }
   const drainBacklog = (): string[] => {
@@ -143,13 +143,13 @@ test('the backlog preserves each datagram and its routing data across wraparound
     new HeavySenderBacklog(),
   ]
   const slot = (i: number) => [
-    inbox.bytes.subarray(i * inbox.strideWords * 4).subarray(0, inbox.lengths[i * 16 + 14]),
+    inbox.bytes.subarray(i * inbox.strideWords * 4).subarray(0, inbox.lengthOf(i)),
     ...[inbox.senders, inbox.pktinfo, inbox.proxyRoutes].map((all) =>
       all.subarray((i * all.length) / 2, ((i + 1) * all.length) / 2),
     ),
   ]
   const write = (n: number): void => {
-    inbox.lengths[14] = (n * 37) % 1501
+    inbox.setLength(0, (n * 37) % 1501)
     for (const [k, part] of slot(0).entries()) part.fill(n + k)
   }
   let [pushed, shifted] = [0, 0]

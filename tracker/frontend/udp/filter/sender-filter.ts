@@ -110,14 +110,14 @@ export class SenderFilter {
       quota = this.deferHeavySenders(inbox, n, backlog, quota, nowMs)
     }
     if (n > 0) this.sampleForTopTalkers(inbox, n)
-    const { lengths, slotCount } = inbox
+    const { slotCount } = inbox
     let i = 0
     for (; quota > 0 && backlog.datagramCount > 0 && i < slotCount; i++) {
-      if (i < n && lengths[i * 16 + 14]! >= 0) continue
+      if (i < n && inbox.lengthOf(i) >= 0) continue
       if (backlog.moveOldestToInbox(inbox, i, nowMs) <= this.requestTimeoutMs)
-        quota -= datagramCostOf(lengths[i * 16 + 14]!)
+        quota -= datagramCostOf(inbox.lengthOf(i))
       else {
-        lengths[i * 16 + 14] = LENGTH_MARKING_DROPPED_DATAGRAM
+        inbox.setLength(i, LENGTH_MARKING_DROPPED_DATAGRAM)
         this.counts[HEAVY_SENDER_DROPPED]!++
       }
     }
@@ -127,7 +127,7 @@ export class SenderFilter {
   private dropDeniedNetworks(inbox: Inbox, n: number): void {
     for (let i = 0; i < n; i++) {
       if (!this.isDenied(inbox, i, this.loadSenderIsIpv6(inbox, i))) continue
-      inbox.lengths[i * 16 + 14] = LENGTH_MARKING_DROPPED_DATAGRAM
+      inbox.setLength(i, LENGTH_MARKING_DROPPED_DATAGRAM)
       this.counts[DENIED_NETWORK]!++
     }
   }
@@ -143,11 +143,10 @@ export class SenderFilter {
     quota: number,
     nowMs: number,
   ): number {
-    const { lengths } = inbox
     let left = quota
     for (let i = 0; i < n; i++) {
-      if (lengths[i * 16 + 14]! < 0) continue
-      const cost = datagramCostOf(lengths[i * 16 + 14]!)
+      if (inbox.lengthOf(i) < 0) continue
+      const cost = datagramCostOf(inbox.lengthOf(i))
       const v6 = this.loadSenderIsIpv6(inbox, i)
       const score = this.requestCountsBySender.addToSenderCount(
         this.senderAddressWord0,
@@ -169,7 +168,7 @@ export class SenderFilter {
       }
       const queued = backlog.tryPush(inbox, i, score, nowMs)
       if (queued) backlog.noteSenderOfNewest(senderKey)
-      lengths[i * 16 + 14] = queued ? LENGTH_MARKING_DEFERRED_DATAGRAM : LENGTH_MARKING_DROPPED_DATAGRAM
+      inbox.setLength(i, queued ? LENGTH_MARKING_DEFERRED_DATAGRAM : LENGTH_MARKING_DROPPED_DATAGRAM)
       this.counts[queued ? HEAVY_SENDER_DEFERRED : HEAVY_SENDER_DROPPED]!++
     }
     return left
@@ -182,7 +181,7 @@ export class SenderFilter {
     const i = this.topTalkerSampleCounter++ % n
     const v6 = this.loadSenderIsIpv6(inbox, i)
     const { senderAddressWord0, senderAddressWord1 } = this
-    const dropped = inbox.lengths[i * 16 + 14] === LENGTH_MARKING_DROPPED_DATAGRAM
+    const dropped = inbox.lengthOf(i) === LENGTH_MARKING_DROPPED_DATAGRAM
     const action =
       dropped && this.isDenied(inbox, i, v6)
         ? ACTION_DENIED

@@ -23,7 +23,7 @@ export function looksLikeConnect(inbox: Inbox, i: number): boolean {
   const w = i * inbox.strideWords
   const { words } = inbox
   return (
-    inbox.lengths[i * 16 + 14]! >= CONNECT_BYTES &&
+    inbox.lengthOf(i) >= CONNECT_BYTES &&
     words[w + 2] === ACTION_CONNECT &&
     words[w] === PROTOCOL_ID_WORD0 &&
     words[w + 1] === PROTOCOL_ID_WORD1
@@ -32,7 +32,7 @@ export function looksLikeConnect(inbox: Inbox, i: number): boolean {
 
 /** True if datagram `i` is an announce with an event. */
 export const isEventAnnounce = (inbox: Inbox, i: number): boolean =>
-  inbox.lengths[i * 16 + 14]! >= ANNOUNCE_BYTES &&
+  inbox.lengthOf(i) >= ANNOUNCE_BYTES &&
   inbox.words[i * inbox.strideWords + 2] === ACTION_ANNOUNCE &&
   inbox.words[i * inbox.strideWords + 20] !== 0
 

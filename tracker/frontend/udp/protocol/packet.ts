@@ -137,7 +137,7 @@ export class PacketHandler {
    * the socket for a deferred response.
    */
   handle(inbox: Inbox, i: number, outbox: Outbox, socket: number): number {
-    const length = inbox.lengths[i * 16 + 14]!
+    const length = inbox.lengthOf(i)
     const words = inbox.words
     const w = i * inbox.strideWords
     if (length < CONNECT_BYTES) {
@@ -210,7 +210,7 @@ export class PacketHandler {
     const w = i * inbox.strideWords
     const transaction = words[w + 3]!
     this.prefetcher.passPrefetchedToAnnouncer(i)
-    if (inbox.lengths[i * 16 + 14]! < ANNOUNCE_BYTES)
+    if (inbox.lengthOf(i) < ANNOUNCE_BYTES)
       return this.encodeAnnounce(outcomes.INVALID, outbox, socket, transaction)
     decodeAnnounce(words, w, changeRing.words, at)
     this.prepareRequest(at, swapBytes32(words[w + 23]!), this.nowMs, outbox)
@@ -331,7 +331,7 @@ export class PacketHandler {
     const { pipeline, request } = this
     const { words } = inbox
     const w = i * inbox.strideWords
-    const count = Math.min(((inbox.lengths[i * 16 + 14]! - 16) / 20) | 0, this.maxScrapeHashes)
+    const count = Math.min(((inbox.lengthOf(i) - 16) / 20) | 0, this.maxScrapeHashes)
     this.prepareRequest(at, 0, this.nowMs, outbox)
     // BEP 41 does not cover scrapes, so they cannot carry a passkey.
     this.urlData.credential.clear()

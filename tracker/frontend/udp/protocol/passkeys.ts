@@ -16,10 +16,10 @@ export class UrlDataReader {
 
   /** Reads `credential` from the announce in slot `i`. Returns false if the client sent no URL. */
   read(inbox: Inbox, i: number): boolean {
-    const { bytes, strideWords, lengths } = inbox
+    const { bytes, strideWords } = inbox
     const from = i * strideWords * 4
     const options = from + ANNOUNCE_BYTES
-    const datagramEnd = from + lengths[i * 16 + 14]!
+    const datagramEnd = from + inbox.lengthOf(i)
     // Clients send a short URL as a single option, which can be parsed without copying it.
     const firstOptionEnd = options + 2 + bytes[options + 1]!
     const isSingleOption =

@@ -44,7 +44,7 @@ test('the queue of requests that wait for a leader is bounded and preserves orde
   const waiting = new RequestQueue(6, 3)
   const put = (n: number) => {
     box.words[box.strideWords] = n
-    box.lengths[16 + 14] = 20 + n
+    box.setLength(1, 20 + n)
     box.senders[8 + 2] = n * 11
     box.pktinfo[10 + 4] = n * 13
     return waiting.push(box, 1, n)
@@ -56,7 +56,7 @@ test('the queue of requests that wait for a leader is bounded and preserves orde
   for (const [n, expected] of [3, 5, 6].entries()) {
     const slot = waiting.slotOfNthOldest(n)
     assert.equal(waiting.queuedDatagrams.words[slot * waiting.queuedDatagrams.strideWords], expected)
-    assert.equal(waiting.queuedDatagrams.lengths[slot * 16 + 14], 20 + expected)
+    assert.equal(waiting.queuedDatagrams.lengthOf(slot), 20 + expected)
     assert.equal(waiting.queuedDatagrams.senders[slot * 8 + 2], expected * 11)
     assert.equal(waiting.queuedDatagrams.pktinfo[slot * 10 + 4], expected * 13)
   }

@@ -41,11 +41,12 @@ export class UdpPrefetcher {
    * Loads the swarm data for `n` datagrams from slot `first` into the CPU cache. Skips announces with an
    * event, which go to the log without reading the table.
    */
-  prefetchDatagrams({ words, strideWords, lengths, senders, family }: Inbox, first: number, n: number): void {
+  prefetchDatagrams(inbox: Inbox, first: number, n: number): void {
+    const { words, strideWords, senders, family } = inbox
     if (n < MIN_BATCH_TO_PREFETCH) return
     for (let i = first, end = first + Math.min(n, MAX_PREFETCH_BATCH); i < end; i++) {
       const w = i * strideWords
-      if (lengths[i * 16 + 14]! < ANNOUNCE_BYTES || words[w + 2] !== ACTION_ANNOUNCE || words[w + 20] !== 0)
+      if (inbox.lengthOf(i) < ANNOUNCE_BYTES || words[w + 2] !== ACTION_ANNOUNCE || words[w + 20] !== 0)
         continue
       const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER_FLAG : 0
       const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6_FLAG

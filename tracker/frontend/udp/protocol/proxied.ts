@@ -167,7 +167,7 @@ export class ProxiedPort {
       return
     }
     const from = i * inbox.strideWords * 4
-    const length = inbox.lengths[i * 16 + 14]!
+    const length = inbox.lengthOf(i)
     const head = proxyHeaderParser.read(inbox.bytes, from, length)
     const { isToMulticast } = proxyHeaderParser
     if (head === 0 || (isToMulticast && proxyHeaderParser.arrivedMs < 0)) {
@@ -206,7 +206,7 @@ export class ProxiedPort {
       j * to.strideWords * 4,
       Math.min(length - head, MAX_DATAGRAM_BYTES),
     )
-    to.lengths[j * 16 + 14] = Math.min(length - head, MAX_DATAGRAM_BYTES)
+    to.setLength(j, Math.min(length - head, MAX_DATAGRAM_BYTES))
   }
 
   /**
@@ -240,7 +240,7 @@ export class ProxiedPort {
               (route + ROUTE_DEST_IP_WORD_OFFSET) * 4,
               portWord & 0xffff,
             )
-      const length = outbox.lengths[o * 4 + 2]!
+      const length = outbox.lengthOf(o)
       copyBytes(outbox.bytes, o * outbox.strideWords * 4, out.bytes, at + head, length)
       out.queueReplyToSavedAddress(outbox.proxyRoutes, route, head + length)
     }

@@ -74,14 +74,14 @@ export class RequestQueue {
 
   /** Marks all queued datagrams from the sender of datagram `i` of `source`, so that they are skipped. */
   discardFromSender(source: Inbox, i: number): void {
-    const { senders, lengths } = this.queuedDatagrams
+    const { senders } = this.queuedDatagrams
     const at = i * SOCKADDR_WORDS
     for (let n = 0; n < this.count; n++) {
       const slot = this.slotOfNthOldest(n)
       let same = true
       for (let w = 0; w < SOCKADDR_WORDS; w++)
         same &&= senders[slot * SOCKADDR_WORDS + w] === source.senders[at + w]
-      if (same) lengths[slot * 16 + 14] = -1
+      if (same) this.queuedDatagrams.setLength(slot, -1)
     }
   }
 
@@ -98,6 +98,6 @@ export class RequestQueue {
  */
 export function looksLikeRequest(inbox: Inbox, i: number): boolean {
   const action = inbox.words[i * inbox.strideWords + 2]!
-  if (inbox.lengths[i * 16 + 14]! < 16) return false
+  if (inbox.lengthOf(i) < 16) return false
   return action === ACTION_ANNOUNCE || action === ACTION_SCRAPE || looksLikeConnect(inbox, i)
 }

@@ -107,7 +107,7 @@ class DatagramSocket implements EventDrivenSocket {
     const i = this.unreadDatagramCount++
     const length = Math.min(data.length, inbox.maxDatagramBytes)
     inbox.bytes.set(length < data.length ? data.subarray(0, length) : data, i * inbox.strideWords * 4)
-    inbox.lengths[i * 16 + 14] = length
+    inbox.setLength(i, length)
     const at = i * SOCKADDR_WORDS
     const raw = new Uint8Array(
       inbox.senders.buffer,
@@ -158,7 +158,7 @@ class DatagramSocket implements EventDrivenSocket {
           ? formatIPv4(raw, 4)
           : formatIPv6(raw, 8) + (zone === 0 ? '' : this.ipv6ZoneNames[zone - 1])
       // Copy the response, because the slot is reused before the socket sends it.
-      const response = outbox.bytes.slice(from, from + outbox.lengths[o * 4 + 2]!)
+      const response = outbox.bytes.slice(from, from + outbox.lengthOf(o))
       this.sendsInFlight++
       this.socket.send(response, (raw[2]! << 8) | raw[3]!, address, (error) => {
         if (error !== null) this.sendErrorCount++

@@ -53,7 +53,7 @@ test('counts receive buffer drops and keeps sending after one datagram fails', {
     outbox.recipients[o * 8] = AF_INET | (((port >>> 8) | ((port & 0xff) << 8)) << 16)
     outbox.recipients[o * 8 + 1] = address
     outbox.words[o * outbox.strideWords] = o
-    outbox.lengths[o * 4 + 2] = 1000
+    outbox.setLength(o, 1000)
   }
   const loopback = 0x0100007f
   fill(0, loopback, server.port)
@@ -64,7 +64,7 @@ test('counts receive buffer drops and keeps sending after one datagram fails', {
   assert.equal(sender.sendErrorCount, 1)
   assert.equal(server.receive(), 2)
   assert.equal(server.inbox.words[server.inbox.strideWords], 2)
-  assert.equal(server.inbox.lengths[14], 1000)
+  assert.equal(server.inbox.lengthOf(0), 1000)
   assert.equal(server.receive(), 0)
   for (let o = 0; o < 16; o++) fill(o, loopback, server.port)
   sender.outbox.queuedCount = 16

@@ -87,7 +87,7 @@ export class BatchSocket implements UdpSocket {
       lengthBytes: inbox.maxDatagramBytes,
       addresses: inbox.senders,
       controls: controlled.onReceivedDatagrams ? inbox.pktinfo : undefined,
-      headers: inbox.lengths,
+      headers: inbox.headers,
     })
     this.outgoing = new DatagramBatch({
       count: maxBatchSize,
@@ -95,7 +95,7 @@ export class BatchSocket implements UdpSocket {
       strideBytes: outbox.strideWords * 4,
       addresses: outbox.recipients,
       controls: controlled.onSentDatagrams ? outbox.pktinfo : undefined,
-      vectors: outbox.lengths,
+      vectors: outbox.vectors,
     })
     if (controlled.onSentDatagrams) this.outgoing.setControlType(family === 4 ? 'IP_PKTINFO' : 'IPV6_PKTINFO')
     this.receiveBufferBytes = sockets.receiveBufferBytesOf(fd)

@@ -9,9 +9,6 @@
 // by:
 //   IPv4  4 interface   5 local address   6 the packet's destination
 //   IPv6  4-7 local address   8 interface
-//
-// The length of received datagram i is at lengths[i * 16 + 14], and that of response o at lengths[o * 4 + 2].
-// These are fields of the structures that recvmmsg(2) and sendmmsg(2) take.
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 
@@ -69,6 +66,11 @@ const uint16View = (bytes: Uint8Array): Uint16Array =>
  */
 export const ARRIVAL_TIME_WORD_OFFSET = 18
 
+/** Returns the index of datagram `i`'s length in `Inbox.headers`: `msg_len` is word 14 of 16. */
+export function lengthIndexOf(i: number): number {
+  return i * 16 + 14
+}
+
 /** The received datagrams of one socket. */
 export class Inbox {
   declare readonly family: 4 | 6
@@ -84,8 +86,8 @@ export class Inbox {
    */
   declare readonly pktinfo: Int32Array
   declare readonly pktinfoWords: number
-  /** An array of struct mmsghdr. The length of datagram i is at index i * 16 + 14. */
-  declare readonly lengths: Int32Array
+  /** One struct mmsghdr per datagram, for recvmmsg(2). It holds the datagram's length. */
+  declare readonly headers: Int32Array
   declare readonly maxDatagramBytes: number
   declare readonly proxyRouteWords: number
   declare readonly proxyRoutes: Int32Array
@@ -112,7 +114,16 @@ export class Inbox {
     this.senders = int32View(alignedBytes(slots * SOCKADDR_WORDS * 4, align))
     this.pktinfoWords = family === 4 ? IPV4_PKTINFO_WORDS : IPV6_PKTINFO_WORDS
     this.pktinfo = int32View(alignedBytes(slots * this.pktinfoWords * 4, align))
-    this.lengths = int32View(alignedBytes(slots * 64, align))
+    this.headers = int32View(alignedBytes(slots * 64, align))
+  }
+
+  /** Returns the length of datagram `i` in bytes. A negative length marks a slot that must be skipped. */
+  lengthOf(i: number): number {
+    return this.headers[lengthIndexOf(i)]!
+  }
+
+  setLength(i: number, bytes: number): void {
+    this.headers[lengthIndexOf(i)] = bytes
   }
 
   /** Returns the time at which proxied datagram `i` arrived, in monotonic milliseconds. */
@@ -134,8 +145,8 @@ export class Outbox {
   /** One PKTINFO control message per response, which sets its source address. */
   declare readonly pktinfo: Int32Array
   declare readonly pktinfoWords: number
-  /** An array of struct iovec. The length of response o is at index o * 4 + 2. */
-  declare readonly lengths: Int32Array
+  /** One struct iovec per response, for sendmmsg(2). Of its four words, word 2 is the length. */
+  declare readonly vectors: Int32Array
   declare readonly proxyRouteWords: number
   declare readonly proxyRoutes: Int32Array
   /** Number of queued responses. */
@@ -160,7 +171,16 @@ export class Outbox {
     this.recipients = int32View(alignedBytes(slots * SOCKADDR_WORDS * 4, align))
     this.pktinfoWords = family === 4 ? IPV4_PKTINFO_WORDS : IPV6_PKTINFO_WORDS
     this.pktinfo = int32View(alignedBytes(slots * this.pktinfoWords * 4, align))
-    this.lengths = int32View(alignedBytes(slots * 16, align))
+    this.vectors = int32View(alignedBytes(slots * 16, align))
+  }
+
+  /** Returns the length of response `o` in bytes. */
+  lengthOf(o: number): number {
+    return this.vectors[o * 4 + 2]!
+  }
+
+  setLength(o: number, bytes: number): void {
+    this.vectors[o * 4 + 2] = bytes
   }
 
   /**
@@ -173,7 +193,7 @@ export class Outbox {
     const from = inbox.senders
     let t = o * SOCKADDR_WORDS
     let f = i * SOCKADDR_WORDS
-    this.lengths[o * 4 + 2] = length
+    this.setLength(o, length)
     to[t] = from[f]!
     to[t + 1] = from[f + 1]!
     if (this.family === 4) {
@@ -219,7 +239,7 @@ export class Outbox {
    */
   queueReplyToSavedAddress(endpoints: Int32Array, at: number, length: number): void {
     const o = this.queuedCount++
-    this.lengths[o * 4 + 2] = length
+    this.setLength(o, length)
     const t = o * SOCKADDR_WORDS
     const n = this.family === 4 ? 2 : 7
     for (let j = 0; j < n; j++) this.recipients[t + j] = endpoints[at + j]!
@@ -254,10 +274,10 @@ export function saveReplyAddress(inbox: Inbox, i: number, endpoints: Int32Array,
 
 /** Copies datagram `i` of one inbox to slot `j` of another with the same family. */
 export function copyDatagram(source: Inbox, i: number, target: Inbox, j: number): void {
-  const length = source.lengths[i * 16 + 14]!
+  const length = source.lengthOf(i)
   const from = i * source.strideWords * 4
   target.bytes.set(source.bytes.subarray(from, from + length), j * target.strideWords * 4)
-  target.lengths[j * 16 + 14] = length
+  target.setLength(j, length)
   const n = source.pktinfoWords
   target.senders.set(
     source.senders.subarray(i * SOCKADDR_WORDS, (i + 1) * SOCKADDR_WORDS),
