@@ -146,7 +146,7 @@ export type ReconcileStep =
   /** Deletes a per-replica Service that is no longer desired. */
   | { readonly kind: 'delete-service'; readonly serviceName: string; readonly uid: string }
   /** Removes the skep.dev/recover annotation after a recovery, so that it cannot trigger another. */
-  | { readonly kind: 'clear-recover'; readonly annotationValue: string }
+  | { readonly kind: 'clear-recover' }
 
 export type PlannedKubeEvent = {
   readonly type: 'Normal' | 'Warning'

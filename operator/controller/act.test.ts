@@ -208,3 +208,14 @@ test('only a claim that Skep created and that was never bound is replaced, unles
   })
   await assert.rejects(deletion, /has changed/)
 })
+
+test('the clear-recover step removes only skep.dev/recover when another annotation has the same value', async () => {
+  const w = createTestContext()
+  createDemoCluster(w)
+  const others = { 'example.com/backup': 'true' }
+  w.apiServer.patchMetadata('TrackerCluster', 'ns', 'demo', {
+    annotations: { ...others, 'skep.dev/recover': 'true' },
+  })
+  await observeAndExecuteStep(w, () => ({ kind: 'clear-recover' }))
+  assert.deepEqual(w.apiServer.get('TrackerCluster', 'ns', 'demo')!.metadata.annotations, others)
+})

@@ -14,7 +14,12 @@ import {
   type WatchedKind,
 } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
-import { CLUSTER_FINALIZER, ownerReferencesTo, shardNumberOf } from '../api/labels.ts'
+import {
+  CLUSTER_FINALIZER,
+  ownerReferencesTo,
+  shardNumberOf,
+  USER_ACTION_ANNOTATIONS,
+} from '../api/labels.ts'
 import { configMapName, jobName, replicaClaimName } from '../api/names.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
@@ -51,7 +56,9 @@ export const executeStep = async (
     case 'remove-finalizer':
       return await addOrRemoveFinalizer(writer, step.kind === 'add-finalizer')
     case 'clear-recover':
-      return await clearRecoverAnnotation(writer, step)
+      return await writer.patchClusterMetadata({
+        annotations: { [USER_ACTION_ANNOTATIONS.recoverQuorum]: null },
+      })
     case 'apply':
       await applyObjects(writer, step)
       break
@@ -154,18 +161,6 @@ const addOrRemoveFinalizer = (
 ): Promise<TrackerCluster> => {
   const others = (trackerCluster.metadata.finalizers ?? []).filter((f) => f !== CLUSTER_FINALIZER)
   return patchClusterMetadata({ finalizers: desired ? [...others, CLUSTER_FINALIZER] : others })
-}
-
-const clearRecoverAnnotation = async (
-  { trackerCluster, patchClusterMetadata }: Writer,
-  { annotationValue }: StepOfKind<'clear-recover'>,
-): Promise<TrackerCluster> => {
-  const found = Object.entries(trackerCluster.metadata.annotations ?? {}).find(
-    ([, v]) => v === annotationValue,
-  )
-  return found === undefined
-    ? trackerCluster
-    : await patchClusterMetadata({ annotations: { [found[0]]: null } })
 }
 
 const desiredObjectsOf = (

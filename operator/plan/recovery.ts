@@ -42,7 +42,7 @@ export const startRecoveryIfAnnotated = (v: PlannerView): PlannerDecision | null
 const validateAndBeginRecovery = (v: PlannerView, annotation: string): PlannerDecision | null => {
   if (v.leader !== null)
     return {
-      step: { kind: 'clear-recover', annotationValue: annotation },
+      step: { kind: 'clear-recover' },
       reason: 'RecoverNotNeeded',
       message: `${v.leader.podName} is the leader, so no recovery is needed: removing the annotation ${USER_ACTION_ANNOTATIONS.recoverQuorum}`,
     }
@@ -236,7 +236,7 @@ const planRestartAfterRecovery = (v: PlannerView, r: QuorumRecoveryStatus): Plan
   const annotation = v.observed.trackerCluster.metadata.annotations?.[USER_ACTION_ANNOTATIONS.recoverQuorum]
   if (annotation !== undefined)
     return {
-      step: { kind: 'clear-recover', annotationValue: annotation },
+      step: { kind: 'clear-recover' },
       reason: 'Recovering',
       message: `${v.leader.podName} is the leader and recovery is complete: removing the annotation ${USER_ACTION_ANNOTATIONS.recoverQuorum}`,
     }
