@@ -153,7 +153,7 @@ async function openDatasets(
 ): Promise<Datasets | null> {
   if (config.datasetDir === null) return null
   await makeFolder(config.datasetDir)
-  const datasets = new Datasets(session, await realpath(config.datasetDir))
+  const datasets = new Datasets(session, await realpath(config.datasetDir), config.datasetReservePercent)
   shutdownCleanups.push(() => datasets.stop())
   await datasets.start()
   return datasets

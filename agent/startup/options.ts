@@ -110,6 +110,13 @@ const OPTIONS = {
     default: null,
     description: 'Directory for the files of Kubernetes Torrent resources, which the operator manages.',
   },
+  datasetReservePercent: {
+    flag: 'dataset-reserve',
+    group: 'agent',
+    type: countOption('percent', 0, 99),
+    default: 0,
+    description: 'Share of the file system of --dataset-dir that Torrent resources leave free, in percent.',
+  },
   internalOrigins: {
     flag: 'internal-origins',
     group: 'agent',

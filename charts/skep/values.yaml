@@ -169,6 +169,8 @@ agents:
   replicas: 0
   # -- Directory on each node in DaemonSet mode. It holds the files of Torrent resources, and must equal hostPath of the skep-csi chart.
   hostPath: /var/lib/skep
+  # -- Share of the file system of agents.hostPath that Torrent resources leave free in DaemonSet mode, in percent. Keep it above the kubelet's eviction thresholds (by default 10 and 15).
+  reservedDiskPercent: 20
   # -- Origins with internal addresses from which Torrent resources may fetch, as HOST, HOST:PORT or a CIDR network, such as minio.storage.svc:9000.
   internalOrigins: []
   storage:
@@ -202,11 +204,11 @@ agents:
   extraVolumes: []
   # -- Additional volume mounts of the agent container.
   extraVolumeMounts: []
-  # -- PriorityClass of the agent pods.
+  # -- PriorityClass of the agent pods. If empty, it is system-node-critical in DaemonSet mode.
   priorityClassName: ""
   # -- Node selector for the agent pods.
   nodeSelector: {}
-  # -- Tolerations for the agent pods.
+  # -- Tolerations for the agent pods. In DaemonSet mode, they also tolerate disk pressure.
   tolerations: []
   # -- Affinity rules for the agent pods.
   affinity: {}

@@ -13,6 +13,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statfsSync,
   statSync,
   symlinkSync,
   writeFileSync,
@@ -54,7 +55,7 @@ const pathOn = (node: string, ...below: string[]): string =>
     (_, name) => `${name}/${cluster.getTorrent(name)!.status!.infoHash}`,
   )
 
-async function startNode(node: string, labels: Record<string, string> = {}): Promise<void> {
+async function startNode(node: string, labels: Record<string, string> = {}, extraFlags = {}): Promise<void> {
   const flags = {
     'dataset-dir': join(folder, node, 'datasets'),
     'control-token-file': join(folder, 'token'),
@@ -62,6 +63,7 @@ async function startNode(node: string, labels: Record<string, string> = {}): Pro
     // Over HTTP, the tracker asks a rejected client to wait for an hour.
     tracker: `http://127.0.0.1:${tracker.httpPort}/announce`,
     utp: 'off',
+    ...extraFlags,
   }
   const agent = await startAgent({ home: join(folder, node), flags })
   agents.set(node, agent)
@@ -316,6 +318,88 @@ test('a full disk is reported for its node, which completes when there is space 
     cluster.remove('Pod', 'small')
     execFileSync('umount', [disk])
   }
+})
+
+test('Torrents stop writing before they use the reserve of a disk, and continue when there is space', async (t) => {
+  const disk = join(folder, 'tight/datasets')
+  mkdirSync(disk, { recursive: true })
+  if (spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=20m', 'tmpfs', disk]).status !== 0)
+    return t.skip('root: needed to mount a small file system')
+  const seeder = await startAgent({
+    home: join(folder, 'large-seeder'),
+    flags: { tracker: `http://127.0.0.1:${tracker.httpPort}/announce` },
+  })
+  t.after(async () => {
+    origin.intercept = () => false
+    await seeder.program.stop()
+    await killNode('tight')
+    agents.delete('tight')
+    cluster.remove('Pod', 'tight')
+    execFileSync('umount', [disk])
+  })
+  const nodeSelector = { disk: 'tight' }
+  await startNode('tight', nodeSelector, { 'dataset-reserve': '50' })
+  const { client } = agents.get('tight')!
+  const stateOf = async (name: string) =>
+    (await client.list()).torrents.find((row) => row.name === `ml.${name}`)?.state
+  const waitForDiskFull = async (name: string): Promise<string> => {
+    const [failure] = (await waitForReason(name, 'DiskFull')).failures!
+    assert.equal(failure!.node, 'tight')
+    assert.match(failure!.message, /10485760 must stay free \(--dataset-reserve\)/)
+    const { bavail, blocks } = statfsSync(disk)
+    assert.ok(bavail >= blocks / 2, `${bavail} of ${blocks} blocks are free`)
+    return failure!.message
+  }
+
+  // These fit on the disk, but not above the reserve.
+  const large = randomBytes(12 << 20)
+  writeFileSync(join(seeder.downloads, 'large'), large)
+  const { magnet } = await seeder.client.request({ command: 'publish', path: 'large' })
+  await seeder.client.request({ command: 'limit', up: 1_000_000 })
+  origin.intercept = ({ url }, response) => {
+    if (url !== '/chunked') return false
+    response.write(large)
+    return !!response.end()
+  }
+  for (const [name, spec] of Object.entries({
+    'from-peers': { source: { urls: [origin.serve('/sized', large)] } },
+    'from-origin': { source: { urls: [origin.serve('/sized', large)] }, nodeSelector },
+    'unknown-size': { source: { urls: [origin.serve('/chunked', large)] }, nodeSelector },
+    external: { source: { magnet }, nodeSelector },
+  })) {
+    cluster.putTorrent(name, spec)
+    await waitForDiskFull(name)
+    await deleteTorrent(name)
+  }
+
+  // Either of these fits. The first is slow, so the second must count what the first has yet to write.
+  const [first, second] = [randomBytes(6 << 20), randomBytes(6 << 20)]
+  await client.request({ command: 'limit', down: 20_000 })
+  cluster.putTorrent('first', { source: { urls: [origin.serve('/first', first)] } })
+  await until('the first download runs', TIMEOUT_MS, async () => {
+    await cluster.reconcile()
+    return (await stateOf('first')) === 'downloading'
+  })
+  cluster.putTorrent('second', { source: { urls: [origin.serve('/second', second)] } })
+  assert.match(await waitForDiskFull('second'), /other datasets need [1-9]/)
+  await deleteTorrent('second')
+
+  writeFileSync(join(disk, 'filler'), Buffer.alloc(5 << 20))
+  await waitForDiskFull('first')
+  assert.equal(await stateOf('first'), 'paused')
+  rmSync(join(disk, 'filler'))
+  await client.request({ command: 'limit', down: null })
+  await waitForReason('first', 'Distributed')
+  assertFiles(['tight'], 'first/current', { first })
+  await deleteTorrent('first')
+
+  // A copy of the old file and the pieces that replace it would not fit beside the old version.
+  await distribute('second', { source: { urls: [origin.serve('/second', randomBytes(4 << 20))] } })
+  await client.request({ command: 'limit', down: 4_000_000 })
+  const changed = randomBytes(4 << 20)
+  await distribute('second', { source: { urls: [origin.serve('/second', changed)] }, version: '2' })
+  assertFiles(['tight'], 'second/current', { second: changed })
+  await deleteTorrent('second')
 })
 
 test('a Hub repository shows its commit and unused patterns, and a failed attempt keeps its files', async (t) => {

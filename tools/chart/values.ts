@@ -20,6 +20,7 @@ const CONSTRAINTS: Readonly<Record<string, Schema>> = {
   'cluster.name': { maxLength: 50 },
   'agents.mode': { enum: ['StatefulSet', 'DaemonSet'] },
   'agents.hostPath': { pattern: '^/.' },
+  'agents.reservedDiskPercent': { minimum: 0, maximum: 99 },
   hostPath: { pattern: '^/.' },
   kubeletDir: { pattern: '^/.' },
   'agents.replicas': { minimum: 0, maximum: 1000 },

@@ -13,6 +13,7 @@ import {
 } from '@skep/wire/agent/datasets.ts'
 import { INTERNAL_ORIGIN_HINT } from '../../discovery/dataset-access.ts'
 import { awaitFileClock } from '../../storage/fs/file-state.ts'
+import type { ClaimSpace } from '../../storage/fs/free-space.ts'
 import { writeFileAtomic } from '../../storage/fs/state-files.ts'
 import { createTorrent } from '../create/create.ts'
 import { OriginError } from '../origin/client.ts'
@@ -52,6 +53,8 @@ export class Dataset {
   private history: readonly string[]
   private readonly session: Session
   private readonly files: DatasetFiles
+  /** A download claims space under its info-hash, and a fetch under its directory. */
+  private readonly claimSpace: ClaimSpace
   /** The .torrent file of `spec.infoHash`, until the session has it. */
   private pendingTorrent: TorrentSource | null = null
   private fetch: Fetch | null = null
@@ -70,10 +73,11 @@ export class Dataset {
   private visible: { readonly infoHash: string; readonly checkedAtMs: number } | null = null
   private failure: (DatasetFailure & { readonly atMs: number }) | null = null
 
-  constructor({ spec, history }: SavedDataset, session: Session, datasetDir: string) {
+  constructor({ spec, history }: SavedDataset, session: Session, datasetDir: string, claimSpace: ClaimSpace) {
     this.spec = { ...spec, fetchId: null }
     this.history = history
     this.session = session
+    this.claimSpace = claimSpace
     this.files = new DatasetFiles(datasetDir, spec.name)
     this.fetchesEnded = this.discardFetchedFiles()
   }
@@ -200,14 +204,20 @@ export class Dataset {
       return
     }
     this.pendingTorrent = null
-    const { state, problem } = version.toStatusRow()
+    const { state, problem, leftBytes } = version.toStatusRow()
     if (state === 'downloading' || state === 'failed') this.visible = null
-    if (state === 'paused') await this.session.resume([version])
     if (state === 'failed') {
       // Start again from the files that are intact. The operator sends the .torrent file again.
       await this.dropVersion(infoHash)
       throw new Error(problem!)
     }
+    // During a check, the missing bytes are unknown, and the previous claim stays.
+    if (state !== 'checking')
+      await this.claimSpace(infoHash, leftBytes).catch(async (error) => {
+        await this.session.pause([version])
+        throw error
+      })
+    if (state === 'paused') await this.session.resume([version])
     this.retryFailedAnnounce(version)
     const isCheckDue =
       this.visible?.infoHash !== infoHash ||
@@ -239,7 +249,7 @@ export class Dataset {
       throw new Error(`the torrent ${infoHash} was added to this agent by hand; remove it`)
     await this.files.createDirectories()
     const known = (await Promise.all(this.completeVersions.map(storedFilesOf))).flat()
-    const folder = await this.files.prepareVersion(infoHash, torrent.file!.contents, known)
+    const folder = await this.files.prepareVersion(infoHash, torrent.file!.contents, known, this.claimSpace)
     await session.add(torrent, { folder, overwrite: true, datasetRole: 'version' })
   }
 
@@ -269,6 +279,7 @@ export class Dataset {
   private async dropVersion(infoHash: string): Promise<void> {
     const version = this.versionOf(infoHash)
     if (version !== undefined) await this.session.remove([version], false)
+    await this.claimSpace(infoHash, 0)
     await removeTree(join(this.files.storeDir, infoHash))
   }
 
@@ -287,6 +298,7 @@ export class Dataset {
       const isHttp = source.kind === 'urls' || source.kind === 'repository'
       if (!isHttp) await this.discardFetchedFiles()
       const failure = await this.fetchAndPublish(source, fetch).then(() => null, failureOf)
+      await this.claimSpace(this.fetchDir, 0)
       const { aborted } = fetch.aborter.signal
       const isOwnFailure = !aborted && /^(DiskFull|StorageError)$/.test(failure?.reason ?? '')
       if (!isHttp || failure === null || isOwnFailure) await this.discardFetchedFiles()
@@ -309,6 +321,7 @@ export class Dataset {
       versions: this.completeVersions,
       originFetch: (this.originFetch ??= new OriginFetch(path)),
       signal,
+      claimSpace: (neededBytes) => this.claimSpace(this.fetchDir, neededBytes),
       onBytes: (count, progress) => update({ originBytes: fetch.row.originBytes + count, progress }),
       onWaiting: (waitingAfter) => update({ waitingAfter }),
     })

@@ -9,6 +9,7 @@ import {
   MAX_DATASETS,
 } from '@skep/wire/agent/datasets.ts'
 import * as v from 'valibot'
+import { type ClaimSpace, createSpaceClaims } from '../../storage/fs/free-space.ts'
 import { readFileIfExists } from '../../storage/fs/state-files.ts'
 import type { Session } from '../session.ts'
 import { CommandError } from '../state/command-error.ts'
@@ -26,12 +27,14 @@ const stateFileSchema = v.pipe(
 export class Datasets {
   private readonly session: Session
   private readonly datasetDir: string
+  private readonly claimSpace: ClaimSpace
   private readonly datasetsByName = new Map<string, Dataset>()
   private timer: NodeJS.Timeout | undefined
 
-  constructor(session: Session, datasetDir: string) {
+  constructor(session: Session, datasetDir: string, reservePercent: number) {
     this.session = session
     this.datasetDir = datasetDir
+    this.claimSpace = createSpaceClaims(datasetDir, reservePercent)
   }
 
   /** Loads the saved datasets and continues their work. A fetch does not survive a restart. */
@@ -46,7 +49,10 @@ export class Datasets {
       const path = join(datasetDir, STORE_DIR_NAME, name, STATE_FILE_NAME)
       const saved = v.safeParse(stateFileSchema, String(await readFileIfExists(path).catch(() => null)))
       if (saved.success)
-        this.datasetsByName.set(saved.output.spec.name, new Dataset(saved.output, session, datasetDir))
+        this.datasetsByName.set(
+          saved.output.spec.name,
+          new Dataset(saved.output, session, datasetDir, this.claimSpace),
+        )
       else session.context.log.warn({ path }, 'cannot load a dataset')
     }
     this.timer = setInterval(() => {
@@ -84,7 +90,8 @@ export class Datasets {
       throw new CommandError('busy', `the limit of ${MAX_DATASETS} datasets is reached; delete some first`)
     const { name, infoHash, keepVersions, retainFiles, fetchId, torrent, source } = command
     const spec = { name, infoHash, keepVersions, retainFiles, fetchId }
-    const dataset = known ?? new Dataset({ spec, history: [] }, this.session, this.datasetDir)
+    const dataset =
+      known ?? new Dataset({ spec, history: [] }, this.session, this.datasetDir, this.claimSpace)
     dataset.set(spec, torrent, source)
     this.datasetsByName.set(name, dataset)
     return null

@@ -13,7 +13,7 @@ import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
 import { fsyncDirectory } from '../../storage/fs/atomic-write.ts'
 import { exists, sameInode, statRegularFile, statRegularFiles } from '../../storage/fs/file-state.ts'
-import { requireFreeSpace } from '../../storage/fs/free-space.ts'
+import type { ClaimSpace } from '../../storage/fs/free-space.ts'
 import { makeFolder, makePrivateFolder } from '../../storage/fs/state-files.ts'
 import { preferredFilePaths } from '../../storage/ownership/place.ts'
 import type { TorrentHandle } from '../torrent-handle.ts'
@@ -75,8 +75,14 @@ export class DatasetFiles {
    * Fills the store of a new version with the data that the node already has, and returns its directory. An
    * unchanged file (BEP 52 `pieces root`) becomes a hard link. A changed file starts as a copy of its
    * predecessor, so that only the pieces that differ are downloaded. The torrent then verifies both.
+   * Rejects if the missing files do not fit.
    */
-  async prepareVersion(infoHash: string, contents: Contents, known: readonly StoredFile[]): Promise<string> {
+  async prepareVersion(
+    infoHash: string,
+    contents: Contents,
+    known: readonly StoredFile[],
+    claimSpace: ClaimSpace,
+  ): Promise<string> {
     const folder = join(this.storeDir, infoHash)
     await removeTree(folder)
     await mkdir(folder)
@@ -96,9 +102,14 @@ export class DatasetFiles {
         missingBytes += file.lengthBytes
       }
     }
-    await requireFreeSpace(folder, missingBytes)
+    // The pieces that replace those of a copy count as new data. Without space for both, download whole files.
+    const mayCopy = await claimSpace(infoHash, 2 * missingBytes).then(
+      () => true,
+      () => false,
+    )
+    await claimSpace(infoHash, missingBytes)
     const knownByPath = new Map(known.map(({ path, storedAt }) => [path, storedAt]))
-    for (const path of changed.filter((path) => knownByPath.has(path)))
+    for (const path of changed.filter((path) => mayCopy && knownByPath.has(path)))
       await copyFile(knownByPath.get(path)!, join(folder, this.torrentName, path), constants.COPYFILE_FICLONE)
     return folder
   }

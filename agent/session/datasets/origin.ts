@@ -29,7 +29,7 @@ const SWARM_POLL_INTERVAL_MS = 250
  */
 const commentSchema = v.pipe(v.string(), v.parseJson(), v.array(v.array(v.string())))
 
-export type FetchContext = Pick<FetchOptions, 'signal' | 'onBytes' | 'onWaiting'> & {
+export type FetchContext = Pick<FetchOptions, 'signal' | 'onBytes' | 'onWaiting' | 'claimSpace'> & {
   readonly session: Session
   /** The complete versions of the dataset on this agent. */
   readonly versions: readonly TorrentHandle[]
@@ -98,8 +98,9 @@ async function fetchTorrent(found: TorrentSource, target: string, context: Fetch
   const torrent = session.requireTorrent(infoHash)
   try {
     for (let [countedBytes, lastProgressMs] = [0, performance.now()]; ; ) {
-      const { state, problem, downloadedBytes, progress } = torrent.toStatusRow()
+      const { state, problem, downloadedBytes, progress, leftBytes } = torrent.toStatusRow()
       if (problem !== null) throw new Error(problem)
+      await context.claimSpace?.(leftBytes)
       if (downloadedBytes > countedBytes || state === 'checking') lastProgressMs = performance.now()
       onBytes(downloadedBytes - countedBytes, progress)
       countedBytes = downloadedBytes

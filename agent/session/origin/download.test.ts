@@ -17,7 +17,7 @@ type Reply = readonly [status: number, headers: Record<string, string | number>,
 
 const FILE = { url: 'http://origin.example/file', path: 'file' }
 const DATA = '0123456789'
-const EVENTS = { onReceived() {}, onWritten() {} }
+const EVENTS = { onReceived() {}, async beforeWrite() {}, onWritten() {} }
 const CHUNKED = { 'transfer-encoding': 'chunked' }
 const WHOLE: Reply = [200, { etag: '"1"', 'content-length': 10 }, DATA]
 const BROKEN: Reply = [200, WHOLE[1], '0123!']

@@ -24,6 +24,8 @@ export type OriginFile = {
 
 export type DownloadEvents = {
   readonly onReceived: (count: number) => void
+  /** Runs before `count` bytes are written. A rejection ends the download without a retry. */
+  readonly beforeWrite: (count: number) => Promise<void>
   /** `bytes` are valid only during the call. */
   readonly onWritten: (offset: number, bytes: Buffer) => void
 }
@@ -102,7 +104,7 @@ export class Download {
   private async store(
     response: IncomingMessage,
     handle: FileHandle,
-    { onReceived, onWritten }: DownloadEvents,
+    { onReceived, beforeWrite, onWritten }: DownloadEvents,
     onData: (isProgress: boolean) => void,
   ): Promise<void> {
     const range = this.acceptResponse(response)
@@ -127,6 +129,7 @@ export class Download {
     const flush = async (): Promise<void> => {
       const bytes = buffer.subarray(0, bufferedBytes)
       bufferedBytes = 0
+      await onDisk(beforeWrite(bytes.length))
       await onDisk(handle.writeFile(bytes))
       for (const hash of Object.values(this.hashes!)) hash?.update(bytes)
       onWritten(this.writtenBytes, bytes)

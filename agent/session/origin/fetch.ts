@@ -28,6 +28,8 @@ export type FetchOptions = Omit<ClientOptions, 'authorization' | 'ca'> & {
     readonly isDirectory: boolean
   }
   readonly knownFiles?: readonly KnownFile[]
+  /** Receives the bytes that remain to be written, at the start and before each write. A rejection ends the run. */
+  readonly claimSpace?: (neededBytes: number) => Promise<void>
   /** Reports bytes from the origin, and the completed fraction of the source (0 if its size is unknown). */
   readonly onBytes: (count: number, fraction: number) => void
 }
@@ -94,7 +96,7 @@ export class OriginFetch {
 
   /** Rejects with an `OriginError`, a file system error or the reason of the signal. */
   async run(source: HttpSource, options: FetchOptions): Promise<Fetched> {
-    const { knownFiles = [], onBytes } = options
+    const { knownFiles = [], onBytes, claimSpace } = options
     const aborter = new AbortController()
     const signal = AbortSignal.any([options.signal, aborter.signal])
     using client = new OriginClient({ ...options, ...source, signal })
@@ -122,6 +124,7 @@ export class OriginFetch {
     const hasAllSizes = files.every(({ sizeBytes }) => sizeBytes !== undefined)
     let doneBytes = this.downloads.values().reduce((sum, { writtenBytes }) => sum + writtenBytes, 0)
     await makeFolder(this.directory)
+    await claimSpace?.(totalBytes - doneBytes)
     await requireFreeSpace(this.directory, totalBytes - doneBytes)
     for (const folder of new Set(files.map(({ path }) => dirname(path))))
       await makeFolder(join(this.directory, folder))
@@ -140,8 +143,12 @@ export class OriginFetch {
       }
       const download = this.downloads.getOrInsertComputed(file.path, () => new Download(file, storedAt))
       await download.run(client, file, {
-        onReceived: (count) =>
-          onBytes(count, hasAllSizes ? Math.min(1, (doneBytes += count) / totalBytes) : 0),
+        onReceived: (count) => {
+          doneBytes += count
+          onBytes(count, hasAllSizes ? Math.min(1, doneBytes / totalBytes) : 0)
+        },
+        // A file of unknown size is not in the total.
+        beforeWrite: async (count) => claimSpace?.(Math.max(count, totalBytes - doneBytes)),
         onWritten: (offset, bytes) => streamedHashes.add(index, offset, bytes),
       })
       const facts = [download.file, { ...download.file, sha256: file.sha256 ? undefined : download.sha256! }]

@@ -1,5 +1,5 @@
-// Caches the free space of a directory's file system. Callers get the last known value, so an unresponsive
-// disk never blocks them.
+// The free space of file systems: a cached value for status reports, checks before writing, and a reserve that
+// several writers respect together.
 
 import { statfs } from 'node:fs/promises'
 
@@ -12,6 +12,7 @@ const ROUNDING_STEP_BYTES = 1024 * 1024
 /** The unit of `st_blocks` (stat(2)). */
 export const STAT_BLOCK_BYTES = 512
 
+/** Callers get the last known value, so an unresponsive disk never blocks them. */
 export class FreeSpaceMonitor {
   private folder: string
   private cachedFreeBytes: number | null = null
@@ -59,6 +60,30 @@ export async function requireFreeSpace(directory: string, neededBytes: number): 
       new Error(`the disk is full: ${neededBytes} bytes are needed, but only ${freeBytes} are free`),
       { code: 'ENOSPC', syscall: 'statfs' },
     )
+}
+
+/**
+ * Replaces the claim of `writer` with the bytes that it still has to write. A claim of 0 always succeeds.
+ * Rejects, and ends the claim, if the bytes do not fit beside the reserve and the claims of the other writers.
+ */
+export type ClaimSpace = (writer: string, neededBytes: number) => Promise<void>
+
+/** Returns a `ClaimSpace` that keeps `reservePercent` of the size of the file system of `directory` free. */
+export function createSpaceClaims(directory: string, reservePercent: number): ClaimSpace {
+  const claims = new Map<string, number>()
+  return async (writer, neededBytes) => {
+    if (neededBytes === 0) return void claims.delete(writer)
+    const { bavail, bsize, blocks } = await statfs(directory)
+    // Nothing is awaited from here on, so two writers cannot get the same space.
+    claims.delete(writer)
+    const reservedBytes = Math.ceil((blocks * bsize * reservePercent) / 100)
+    const claimedBytes = claims.values().reduce((sum, bytes) => sum + bytes, 0)
+    if (blocks > 0 && bavail * bsize < neededBytes + reservedBytes + claimedBytes)
+      throw new Error(
+        `${DISK_IS_FULL}: ${neededBytes} bytes are needed and ${bavail * bsize} are free, but ${reservedBytes} must stay free (--dataset-reserve) and other datasets need ${claimedBytes}; free some space or delete a Torrent`,
+      )
+    claims.set(writer, neededBytes)
+  }
 }
 
 const isDiskFullError = ({ code }: NodeJS.ErrnoException): boolean => code === 'ENOSPC' || code === 'EDQUOT'

@@ -92,7 +92,14 @@ spec:
       {{- end }}
       securityContext:
         {{- include "skep.podSecurity" $ | nindent 8 }}
-      {{- range $field, $value := pick . "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+      {{- $placement := pick . "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+      {{- if $perNode }}
+      {{- /* Only the agent deletes the files of a Torrent, so the kubelet must keep and admit it under disk pressure. */}}
+      {{- $_ := set $placement "priorityClassName" (.priorityClassName | default "system-node-critical") }}
+      {{- $diskPressure := dict "key" "node.kubernetes.io/disk-pressure" "operator" "Exists" "effect" "NoSchedule" }}
+      {{- $_ = set $placement "tolerations" (append (.tolerations | default list) $diskPressure) }}
+      {{- end }}
+      {{- range $field, $value := $placement }}
       {{- with $value }}
       {{ $field }}:
         {{- toYaml . | nindent 8 }}
@@ -153,6 +160,10 @@ spec:
             - --max-up={{ . }}
             {{- end }}
             - --dataset-dir=/data/datasets
+            {{- if $perNode }}
+            {{- /* After `helm upgrade --reuse-values`, the value can be missing. */}}
+            - --dataset-reserve={{ dig "reservedDiskPercent" 20 . }}
+            {{- end }}
             {{- with .internalOrigins }}
             - {{ printf "--internal-origins=%s" (join "," .) | quote }}
             {{- end }}

@@ -355,6 +355,31 @@ describe('Helm chart', () => {
     assert.doesNotMatch(JSON.stringify(findOnlyManifest(all, 'ClusterRole', 'ns-skep-edit')), /"torrents"/)
   })
 
+  test('only agents in a DaemonSet keep a disk reserve and run under disk pressure', async () => {
+    const podOf = async (agents: { mode: string; [value: string]: unknown }) => {
+      const all = await renderManifests('--set-json', `agents=${JSON.stringify(agents)}`)
+      return valueAtPath(findOnlyManifest(all, agents.mode), 'spec.template.spec')
+    }
+    const gpu = { key: 'gpu', operator: 'Exists' }
+    const pressure = { key: 'node.kubernetes.io/disk-pressure', operator: 'Exists', effect: 'NoSchedule' }
+    for (const [values, percent, tolerations] of [
+      [{}, 20, [pressure]],
+      [{ reservedDiskPercent: null }, 20, [pressure]],
+      [{ reservedDiskPercent: 0, tolerations: [gpu] }, 0, [gpu, pressure]],
+    ] as const) {
+      const pod = await podOf({ mode: 'DaemonSet', ...values })
+      assert.partialDeepStrictEqual(pod, {
+        priorityClassName: 'system-node-critical',
+        containers: [{ args: [`--dataset-reserve=${percent}`] }],
+      })
+      assert.deepEqual(valueAtPath(pod, 'tolerations'), tolerations)
+    }
+    assert.doesNotMatch(
+      JSON.stringify(await podOf({ mode: 'StatefulSet', replicas: 1 })),
+      /dataset-reserve|priorityClassName|tolerations/,
+    )
+  })
+
   test('agents get extra volumes, environment variables and a priority class', async () => {
     const agents = {
       mode: 'DaemonSet',

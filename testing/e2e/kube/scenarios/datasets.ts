@@ -196,7 +196,12 @@ const pluginReleaseOf = (context: ScenarioContext): Release => new Release(conte
 
 async function installAgentsAndPlugin(context: ScenarioContext): Promise<void> {
   const release = releaseOf(context)
-  await release.install({ 'agents.hostPath': HOST_PATH, 'agents.internalOrigins[0]': ORIGIN_HOST })
+  await release.install({
+    'agents.hostPath': HOST_PATH,
+    // The nodes share this machine's disk, which may be almost full.
+    'agents.reservedDiskPercent': '0',
+    'agents.internalOrigins[0]': ORIGIN_HOST,
+  })
   await kubectl(context, `label namespace ${NAMESPACE} pod-security.kubernetes.io/enforce=privileged`)
   await startOrigin(context)
   await release.upgrade('agents.mode=DaemonSet', [])
