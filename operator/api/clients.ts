@@ -4,6 +4,7 @@
 
 import type { ReplicaStatusReport, ShardList } from './observed.ts'
 import type { ShardChange } from './steps.ts'
+import type { Torrent, TorrentPolicy, TrackerBackup, TrackerCluster } from './types.ts'
 
 /** Any Kubernetes object as JSON. */
 export type KubeObject = {
@@ -45,6 +46,11 @@ export type WatchedKind =
   | 'PersistentVolumeClaim'
   | 'Job'
   | 'CronJob'
+
+type SkepResource = TrackerCluster | TorrentPolicy | TrackerBackup | Torrent
+
+/** The type of an object of a kind. The API server has validated Skep's resources against their CRDs. */
+export type ObjectOfKind<K> = K extends SkepResource['kind'] ? Extract<SkepResource, { kind: K }> : KubeObject
 
 /** Cluster-scoped kinds. A namespace-scoped operator has no permission to list them. */
 export type ClusterScopedKind = 'Node' | 'Namespace'
@@ -93,13 +99,13 @@ export interface KubernetesApi {
    * Returns the cached objects that have all the given labels. The cache may be stale. A null `namespace`
    * means all watched namespaces.
    */
-  listCached(
-    kind: WatchedKind,
+  listCached<K extends WatchedKind>(
+    kind: K,
     namespace: string | null,
     labels?: Readonly<Record<string, string>>,
-  ): readonly KubeObject[]
+  ): readonly ObjectOfKind<K>[]
   /** Returns an object from the cache, or null if it is not there. */
-  getCached(kind: WatchedKind, namespace: string, name: string): KubeObject | null
+  getCached<K extends WatchedKind>(kind: K, namespace: string, name: string): ObjectOfKind<K> | null
   /**
    * Returns a Kubernetes kind whose cache is stale because its watch has not heard from the API server for
    * too long. Returns null if all watches are healthy.
@@ -111,7 +117,11 @@ export interface KubernetesApi {
    */
   readClusterScoped(kind: ClusterScopedKind, name?: string): Promise<readonly KubeObject[] | null>
   /** Reads an object from the API server, bypassing the cache. Returns null if it does not exist. */
-  getFromServer(kind: WatchedKind, namespace: string, name: string): Promise<KubeObject | null>
+  getFromServer<K extends WatchedKind>(
+    kind: K,
+    namespace: string,
+    name: string,
+  ): Promise<ObjectOfKind<K> | null>
   /**
    * Creates or updates an object with server-side apply, overriding other field managers on conflict. If the
    * object has a UID that differs from the stored one, the request fails with 409.

@@ -4,7 +4,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ReconcileStep } from '../api/steps.ts'
-import type { TrackerCluster } from '../api/types.ts'
 import { decideOwnedObjects } from '../plan/decisions.ts'
 import { readNetworkKeys } from '../resources/secret.ts'
 import { buildVolumeClaim } from '../resources/statefulset.ts'
@@ -21,10 +20,7 @@ const observeAndExecuteStep = async (
   w: TestContext,
   chosen: (seen: Awaited<ReturnType<typeof observeCluster>>) => ReconcileStep,
 ): Promise<void> => {
-  const seen = await observeCluster(
-    w,
-    w.apiServer.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster,
-  )
+  const seen = await observeCluster(w, w.apiServer.get('TrackerCluster', 'ns', 'demo')!)
   await executeStep(w, seen, chosen(seen))
 }
 const applyAllDriftedObjects = (w: TestContext): Promise<void> =>
@@ -50,10 +46,7 @@ test('the apply step creates each owned object once, in order, and afterwards no
     'apply PodDisruptionBudget demo',
     'apply StatefulSet demo',
   ])
-  const seen = await observeCluster(
-    w,
-    w.apiServer.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster,
-  )
+  const seen = await observeCluster(w, w.apiServer.get('TrackerCluster', 'ns', 'demo')!)
   assert.deepEqual(seen.driftedObjects, [])
 })
 
@@ -67,7 +60,7 @@ test('an existing network key is not regenerated when the cache misses its Secre
     ...w,
     api: {
       ...w.api,
-      getCached: (...of: Parameters<typeof cached>) => (of[0] === 'Secret' ? null : cached(...of)),
+      getCached: (...of: Parameters<typeof cached>) => (of[0] === 'Secret' ? null : cached(...of)) as never,
     },
   }
   await applyAllDriftedObjects(staleContext)
@@ -175,10 +168,7 @@ test('objects owned by an earlier TrackerCluster of the same name are treated as
   await applyAllDriftedObjects(w)
   w.apiServer.delete('TrackerCluster', 'ns', 'demo', {})
   createDemoCluster(w)
-  const seen = await observeCluster(
-    w,
-    w.apiServer.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster,
-  )
+  const seen = await observeCluster(w, w.apiServer.get('TrackerCluster', 'ns', 'demo')!)
   assert.deepEqual([seen.bootstrapConfig, seen.networkKey, seen.statefulSet], [null, null, null])
   assert.ok(seen.driftedObjects.every((d) => d.isMissing))
 })

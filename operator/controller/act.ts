@@ -23,7 +23,7 @@ import {
 import { configMapName, jobName, replicaClaimName } from '../api/names.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
-import type { TrackerBackup, TrackerCluster } from '../api/types.ts'
+import type { TrackerCluster } from '../api/types.ts'
 import { backupClaimName } from '../resources/backup.ts'
 import { type BackupToRestore, buildReplicaVolumeJob } from '../resources/jobs.ts'
 import { buildDesiredObjects, withHashAnnotation } from '../resources/objects.ts'
@@ -146,7 +146,7 @@ const createWriter = (context: ReconcileContext, trackerCluster: TrackerCluster)
         resourceVersion,
       })
       recentWrites.recordWrite({ ...done, kind: 'TrackerCluster' }, context.nowMs())
-      return done as unknown as TrackerCluster
+      return done as TrackerCluster
     },
     async deleteObject(kind, what, uid, options) {
       await api.delete(kind, namespace, what, { ...options, uid })
@@ -202,7 +202,7 @@ const applyObjects = async (
 const resizeStatefulSet = async (writer: Writer, step: StepOfKind<'set-size'>): Promise<void> => {
   const { name, namespace } = writer.trackerCluster.metadata
   const existing = await writer.context.api.getFromServer('StatefulSet', namespace, name)
-  const now = (existing?.spec as { replicas?: number } | undefined)?.replicas
+  const now = existing?.spec?.replicas
   if (existing === null || now !== step.fromReplicas)
     throw new ApiError(
       HTTP_CONFLICT,
@@ -430,7 +430,5 @@ const resolveRestoreSource = ({ context, trackerCluster }: Writer): BackupToRest
   if (backup === undefined) throw new StepFailedError('spec.restoreFrom sets neither backup nor claimName')
   const found = context.api.getCached('TrackerBackup', trackerCluster.metadata.namespace, backup)
   if (found === null) throw new StepFailedError(`spec.restoreFrom.backup: TrackerBackup ${backup} not found`)
-  const taken = found as unknown as TrackerBackup
-  const last = file ?? taken.status?.lastFile
-  return { claimName: backupClaimName(taken), file: last }
+  return { claimName: backupClaimName(found), file: file ?? found.status?.lastFile }
 }

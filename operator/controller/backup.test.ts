@@ -20,7 +20,7 @@ const createTrackerBackup = ({ apiServer }: TestContext, spec: Partial<TrackerBa
   })
 }
 const backupStatus = ({ apiServer }: TestContext): NonNullable<TrackerBackup['status']> =>
-  (apiServer.get('TrackerBackup', 'ns', 'b') as unknown as TrackerBackup).status!
+  apiServer.get('TrackerBackup', 'ns', 'b')!.status!
 const formatReadyCondition = (w: TestContext): string => {
   const [c] = backupStatus(w).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`

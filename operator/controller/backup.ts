@@ -27,15 +27,14 @@ export const reconcileBackup = async (
   namespace: string,
   name: string,
 ): Promise<number | null> => {
-  const found = context.api.getCached('TrackerBackup', namespace, name)
-  if (found === null || found.metadata.deletionTimestamp !== undefined) return null
-  const backup = found as unknown as TrackerBackup
+  const backup = context.api.getCached('TrackerBackup', namespace, name)
+  if (backup === null || backup.metadata.deletionTimestamp !== undefined) return null
   const cluster = context.api.getCached('TrackerCluster', namespace, backup.spec.clusterName)
   if (cluster !== null)
     await applyBackupClaimAndJob(
       context,
       backup,
-      withDefaultImageRepository(cluster as unknown as TrackerCluster, context.defaultImageRepository),
+      withDefaultImageRepository(cluster, context.defaultImageRepository),
     )
   const runs = backupRunsOf(context, backup)
   const claim = context.api.getCached('PersistentVolumeClaim', namespace, backupClaimName(backup))
@@ -45,8 +44,8 @@ export const reconcileBackup = async (
       : context.api.listCached('Job', namespace, { [BACKUP_NAME_LABEL]: name }).find(isJobWithoutPod)
   const creationError = blocked === undefined ? '' : await context.api.readCreationError(blocked)
   const status = backupStatusOf(context, backup, cluster === null, runs, creationError)
-  await recordChangeOfReason(context, found, status.conditions[0]!)
-  await writeStatusIfChanged(context, found, status)
+  await recordChangeOfReason(context, backup, status.conditions[0]!)
+  await writeStatusIfChanged(context, backup, status)
   return runs.some((r) => r.state === 'running') ? REQUEUE_WHILE_JOB_RUNS_MS : REQUEUE_WHEN_IDLE_MS
 }
 

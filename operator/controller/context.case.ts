@@ -34,7 +34,9 @@ export const createTestContext = (): TestContext => {
       apiServer
         .list(kind)
         .filter((o) => namespace === null || o.metadata.namespace === namespace)
-        .filter((o) => Object.entries(labels).every(([key, value]) => o.metadata.labels?.[key] === value)),
+        .filter((o) =>
+          Object.entries(labels).every(([key, value]) => o.metadata.labels?.[key] === value),
+        ) as never,
     getCached: (kind, namespace, name) => apiServer.get(kind, namespace, name),
     kindWithStalledWatch: () => null,
     readClusterScoped: async (kind) => context.clusterScopedObjects[kind],

@@ -117,7 +117,7 @@ const findOlderClusterUsingGroup = (
 ): string => {
   const rank = (m: KubeObject['metadata']): string => `${m.creationTimestamp} ${m.namespace}/${m.name}`
   const older = api.listCached('TrackerCluster', null).find((other) => {
-    const { multicast } = withSpecDefaults((other as unknown as TrackerCluster).spec)
+    const { multicast } = withSpecDefaults(other.spec)
     return multicast.enabled && multicast.group === group && rank(other.metadata) < rank(metadata)
   })
   return older === undefined ? '' : `${older.metadata.namespace}/${older.metadata.name}`

@@ -95,7 +95,7 @@ export const toObservedPod = (cluster: string, object: KubeObject): ObservedPod 
     readinessChangedAtMs: Number.isNaN(sinceMs) ? null : sinceMs,
     isTerminating: object.metadata.deletionTimestamp !== undefined,
     createdAtMs: parseTimestampMs(object.metadata.creationTimestamp),
-    nodeName: (object.spec as { nodeName?: string } | undefined)?.nodeName ?? '',
+    nodeName: String(object.spec?.nodeName ?? ''),
     ...(status.hostIP === undefined ? {} : { hostIP: status.hostIP }),
     ...containerWaitingStateOf(status),
   }
@@ -135,8 +135,7 @@ export const toObservedVolumeClaim = (
     name: object.metadata.name,
     ordinal,
     uid: object.metadata.uid ?? '',
-    phase: ((object.status as { phase?: ObservedVolumeClaim['phase'] } | undefined)?.phase ??
-      'Pending') as ObservedVolumeClaim['phase'],
+    phase: (object.status?.phase ?? 'Pending') as ObservedVolumeClaim['phase'],
     // The garbage collector is about to delete a claim that belongs to an earlier cluster of the same name.
     isTerminating:
       object.metadata.deletionTimestamp !== undefined || (owner !== undefined && owner.uid !== cluster.uid),

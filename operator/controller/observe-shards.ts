@@ -14,11 +14,11 @@ export const observeShardClusters = (api: KubernetesApi, root: TrackerCluster): 
   api
     .listCached('TrackerCluster', root.metadata.namespace, { [SHARD_OF_LABEL]: root.metadata.name })
     .filter(({ metadata }) => metadata.labels?.[SHARD_REMOVED_LABEL] === undefined)
-    .map((object) => {
-      const id = shardNumberOf(object)
+    .map((cluster) => {
+      const id = shardNumberOf(cluster)
       const isOutdated =
-        firstDriftedFieldPath(buildShardCluster(root, id, shardSpecOf(root)), object) !== null
-      return { id, cluster: object as unknown as TrackerCluster, isOutdated }
+        firstDriftedFieldPath(buildShardCluster(root, id, shardSpecOf(root)), cluster) !== null
+      return { id, cluster, isOutdated }
     })
     .sort((a, b) => a.id - b.id)
 

@@ -352,7 +352,7 @@ const fetchAndCacheReplicaStatus = async (
 
 /** Returns the address of a pod's control API, or null if the pod has no IP yet. */
 export const controlApiAddressOf = (resource: TrackerCluster, pod: KubeObject): ControlApiAddress | null => {
-  const podIp = (pod.status as { podIP?: string } | undefined)?.podIP ?? ''
+  const podIp = String(pod.status?.podIP ?? '')
   const { name, namespace } = resource.metadata
   if (podIp === '') return null
   const { volumes = [] } = (pod.spec ?? {}) as { volumes?: readonly { name: string }[] }

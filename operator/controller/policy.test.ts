@@ -62,7 +62,7 @@ const createTorrentPolicy = (
   })
 }
 const policyStatusOf = ({ apiServer }: TestContext, name: string): NonNullable<TorrentPolicy['status']> =>
-  (apiServer.get('TorrentPolicy', 'ns', name) as unknown as TorrentPolicy).status!
+  apiServer.get('TorrentPolicy', 'ns', name)!.status!
 const formatReadyCondition = (w: TestContext, name: string): string => {
   const [c] = policyStatusOf(w, name).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`

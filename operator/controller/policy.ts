@@ -6,9 +6,9 @@
 import { createHmac } from 'node:crypto'
 import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import { formatCount } from '@skep/wire/format.ts'
-import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
+import type { ControlApiAddress } from '../api/clients.ts'
 import { policyAnnotationOf } from '../api/labels.ts'
-import { nextCondition, type Torrent, type TorrentPolicy, type TrackerCluster } from '../api/types.ts'
+import { nextCondition, type TorrentPolicy, type TrackerCluster } from '../api/types.ts'
 import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
 import { type ReconcileContext, readAgentsToken, replicaPodsOf } from './context.ts'
 import { controlApiAddressOf } from './observe.ts'
@@ -35,13 +35,11 @@ export const reconcilePolicy = async (
   namespace: string,
   name: string,
 ): Promise<number | null> => {
-  const found = context.api.getCached('TorrentPolicy', namespace, name)
-  if (found === null) return null
-  const policy = found as unknown as TorrentPolicy
+  const policy = context.api.getCached('TorrentPolicy', namespace, name)
+  if (policy === null) return null
   const cluster = context.api.getCached('TrackerCluster', namespace, policy.spec.clusterName)
-  const resource = cluster === null ? null : (cluster as unknown as TrackerCluster)
   if (policy.metadata.finalizers?.includes(OLD_FINALIZER)) {
-    if (resource !== null) await recordPolicyOfList(context, resource, policy.spec.list, name)
+    if (cluster !== null) await recordPolicyOfList(context, cluster, policy.spec.list, name)
     await removeFinalizer(context, 'TorrentPolicy', policy, OLD_FINALIZER)
     return null
   }
@@ -50,7 +48,7 @@ export const reconcilePolicy = async (
     context,
     lists,
     policy,
-    resource,
+    cluster,
   )
   const { isReady, ...state } = readyCondition
   const condition = nextCondition(
@@ -60,8 +58,8 @@ export const reconcilePolicy = async (
     context.nowMs(),
   )
   const status = { ...statusFields, observedGeneration: policy.metadata.generation, conditions: [condition] }
-  await recordChangeOfReason(context, found, condition)
-  await writeStatusIfChanged(context, found, status)
+  await recordChangeOfReason(context, policy, condition)
+  await writeStatusIfChanged(context, policy, status)
   return requeueAfterMs
 }
 
@@ -82,8 +80,7 @@ const applyPolicyToCluster = async (
     requeueAfterMs,
   })
   if (cluster === null) return notReady('NoCluster', `TrackerCluster ${policy.spec.clusterName} not found`)
-  const all = context.api.listCached('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
-  const preceding = olderConflictingPolicy(policy, all)
+  const preceding = olderConflictingPolicy(policy, context.api.listCached('TorrentPolicy', namespace))
   if (preceding !== null)
     return notReady(
       'Conflict',
@@ -136,7 +133,8 @@ const datasetSwarmIdsOf = async (
   { metadata }: TrackerCluster,
 ): Promise<string[]> => {
   const { namespace, name } = metadata
-  const infoHashes = (api.listCached('Torrent', null) as unknown as readonly Torrent[])
+  const infoHashes = api
+    .listCached('Torrent', null)
     .filter(
       ({ spec, status }) => status?.agentsNamespace === namespace && (spec.clusterName ?? name) === name,
     )
@@ -193,16 +191,16 @@ export async function disableOrphanedLists(
   name: string,
 ): Promise<void> {
   const { api } = context
-  const cluster = api.getCached('TrackerCluster', namespace, name) as unknown as TrackerCluster | null
+  const cluster = api.getCached('TrackerCluster', namespace, name)
   if (cluster === null || cluster.metadata.deletionTimestamp !== undefined || cluster.spec.paused) return
   for (const list of ['Allow', 'Deny'] as const) {
     const [uid, policyName] = cluster.metadata.annotations?.[policyAnnotationOf(list)]?.split('/') ?? []
     // A cluster that is restored from a backup has a new UID, and its policy may be restored after it.
     if (uid !== cluster.metadata.uid) continue
-    const managesList = (found: KubeObject | null): boolean => {
-      const { spec, metadata } = (found ?? {}) as Partial<TorrentPolicy>
-      return spec?.clusterName === name && spec.list === list && metadata!.deletionTimestamp === undefined
-    }
+    const managesList = (policy: TorrentPolicy | null): boolean =>
+      policy?.spec.clusterName === name &&
+      policy.spec.list === list &&
+      policy.metadata.deletionTimestamp === undefined
     if (policyName === undefined || api.listCached('TorrentPolicy', namespace).some(managesList)) continue
     const leader = leaderOf(context, cluster)
     // The cache could be outdated, so only the API server's word counts.

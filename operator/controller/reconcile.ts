@@ -1,7 +1,7 @@
 // Reconciles one TrackerCluster: observes, plans one step, executes it and writes the status. The status is
 // written even if the step fails.
 
-import { isWriteConflict, type KubeObject } from '../api/clients.ts'
+import { isWriteConflict } from '../api/clients.ts'
 import type { ReconcilePlan } from '../api/steps.ts'
 import type { TrackerCluster, TrackerClusterStatus } from '../api/types.ts'
 import { planReconcile } from '../plan/plan.ts'
@@ -28,7 +28,7 @@ export const reconcileCluster = async (
     context.clusterStates.delete(clusterKey(namespace, name))
     return null
   }
-  const seen = await observeCluster(context, found as unknown as TrackerCluster)
+  const seen = await observeCluster(context, found)
   const planned = planReconcile(seen, context.nowMs())
   let resource = seen.trackerCluster
   let failure: unknown = null
@@ -70,7 +70,7 @@ const writeClusterStatusIfChanged = async (
   // Skip the status write if a deleted resource has no finalizers left, because it no longer exists.
   const { deletionTimestamp, finalizers = [] } = resource.metadata
   if (deletionTimestamp !== undefined && finalizers.length === 0) return false
-  const done = await writeStatusIfChanged(context, resource as unknown as KubeObject, status)
+  const done = await writeStatusIfChanged(context, resource, status)
   if (done === null) return false
   clusterState(context, resource).recentWrites.recordWrite(
     { ...done, kind: 'TrackerCluster' },

@@ -7,7 +7,6 @@ import { parseNetwork } from '@skep/wire/net/network.ts'
 import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
 import { shardNumberOf } from '../api/labels.ts'
-import type { TrackerCluster } from '../api/types.ts'
 import type { AccessListClient } from './access-lists.ts'
 import { clusterState, type ReconcileContext, replicaPodsOf } from './context.ts'
 import { controlApiAddressOf } from './observe.ts'
@@ -21,10 +20,10 @@ export const syncSettings = async (
   namespace: string,
   name: string,
 ): Promise<void> => {
-  const found = context.api.getCached('TrackerCluster', namespace, name)
+  const resource = context.api.getCached('TrackerCluster', namespace, name)
   // The other shards take their settings from shard 0.
-  if (found === null || found.metadata.deletionTimestamp !== undefined || shardNumberOf(found) !== 0) return
-  const resource = found as unknown as TrackerCluster
+  if (resource === null || resource.metadata.deletionTimestamp !== undefined || shardNumberOf(resource) !== 0)
+    return
   const { spec, status, metadata } = resource
   if (status?.leader === undefined || spec.paused === true || spec.hibernated === true) return
   const state = clusterState(context, resource)
@@ -48,13 +47,13 @@ export const syncSettings = async (
   if (changed.length > 0) {
     await lists.setSettings(at, Object.fromEntries(changed.map((key) => [key, desired[key]])))
     await context.api.recordEvent({
-      regarding: found,
+      regarding: resource,
       type: 'Normal',
       reason: 'SettingChanged',
       message: `updated settings: ${changed.map((key) => `${key} is ${desired[key]}`).join(', ')}`,
     })
   }
-  await syncDeniedNetworks(context, lists, at, found, spec.denyNetworks)
+  await syncDeniedNetworks(context, lists, at, resource, spec.denyNetworks)
   state.lastSettingsSync = { generationLeaderAndTerm: of, recordedAtMs: context.nowMs() }
 }
 

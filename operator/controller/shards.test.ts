@@ -72,7 +72,7 @@ async function settleWith(context: TestContext, shards: number): Promise<Tracker
     for (const name of ['demo-s1', 'demo']) syncPod(context, name)
     await reconcileCluster(context, 'ns', 'demo-s1')
     if ((await reconcileCluster(context, 'ns', 'demo'))?.plan.reason === 'Reconciled')
-      return apiServer.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster
+      return apiServer.get('TrackerCluster', 'ns', 'demo')!
   }
   assert.fail(context.writeAndEventLog.slice(-10).join('\n'))
 }

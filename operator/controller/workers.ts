@@ -46,10 +46,7 @@ export const keysToReconcile = (
     if (kind === 'TrackerBackup') return [key]
     // The cluster's reconcile disables the list of a deleted policy.
     if (kind === 'TorrentPolicy')
-      return [
-        key,
-        queueKeyOf('TrackerCluster', namespace, (object as unknown as TorrentPolicy).spec.clusterName),
-      ]
+      return [key, queueKeyOf('TrackerCluster', namespace, (object as TorrentPolicy).spec.clusterName)]
     const clusterNamespace = String(object.status?.agentsNamespace ?? namespace)
     return [
       kind === 'Torrent' ? TORRENTS_QUEUE_KEY : key,

@@ -93,7 +93,7 @@ function createNodeService(node: string, datasetsDir: string, log: Logger): Serv
 
   /** Creates a volume from the published version, unless it exists. Returns why it cannot yet, or null. */
   async function tryCreate(volume: string, { namespace, name }: TorrentName): Promise<Problem | null> {
-    const torrent = (await getObjectOrNull(kube, apiPathOf('Torrent', namespace, name))) as Torrent | null
+    const torrent = await getObjectOrNull<Torrent>(kube, apiPathOf('Torrent', namespace, name))
     const [datasetDir, infoHash] = [join(datasetsDir, namespace, name), torrent?.status?.infoHash]
     if (!v.is(infoHashSchema, infoHash) || !existsSync(join(datasetDir, infoHash)))
       return explainWait(torrent, node, existsSync(datasetDir))

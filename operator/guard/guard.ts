@@ -46,14 +46,14 @@ export class ReconcileGuard {
   /** Returns null if the resource may be reconciled now, and otherwise the delay in ms until the next try. */
   async delayBeforeReconcile(kind: WatchedKind, namespace: string, name: string): Promise<number | null> {
     const { api } = this.#options
-    const resource = api.getCached(kind, namespace, name)
+    const resource: KubeObject | null = api.getCached(kind, namespace, name)
     if (resource === null) return null
     const wereCrdsCurrent = this.crdError === ''
     const live = await api.getFromServer(kind, namespace, name)
     const clusterName = resource.spec?.clusterName as string | undefined
     const cluster =
       kind === 'TrackerCluster'
-        ? live
+        ? (live as TrackerCluster | null)
         : clusterName === undefined
           ? null
           : await api.getFromServer('TrackerCluster', namespace, clusterName)
@@ -84,18 +84,17 @@ export class ReconcileGuard {
     return false
   }
 
-  async #delayUntilOwned(object: KubeObject): Promise<number | null> {
+  async #delayUntilOwned(cluster: TrackerCluster): Promise<number | null> {
     const { api, identity, takesOver } = this.#options
-    const cluster = object as unknown as TrackerCluster
     const action = ownershipAction(cluster, identity)
     if (action === 'reconcile') return null
     if (action === 'ignore') return RECHECK_INTERVAL_MS
     if (action === 'claim-if-gone' && !(takesOver && (await this.#isGone(cluster.status!.operator!))))
       return RECHECK_INTERVAL_MS
     // The resource version is a precondition, so only one of several claims succeeds.
-    await api.putStatus(object, { ...cluster.status, operator: identity })
+    await api.putStatus(cluster, { ...cluster.status, operator: identity })
     const message = `the operator ${identity} manages this cluster`
-    await api.recordEvent({ regarding: object, type: 'Normal', reason: 'OperatorAssigned', message })
+    await api.recordEvent({ regarding: cluster, type: 'Normal', reason: 'OperatorAssigned', message })
     return CATCH_UP_MS
   }
 

@@ -76,7 +76,7 @@ export async function applyCrds(
   for (const definition of definitions) {
     const { name } = definition.metadata
     const path = `/apis/apiextensions.k8s.io/v1/customresourcedefinitions/${name}`
-    if (isNewerCrd((await getObjectOrNull(kubeClient, path)) as CrdManifest | null, definition)) {
+    if (isNewerCrd(await getObjectOrNull(kubeClient, path), definition)) {
       printLine(`${name}: a newer version is installed, which is kept`)
       continue
     }

@@ -10,6 +10,7 @@ import {
   HTTP_NOT_FOUND,
   type KubeObject,
   type KubernetesApi,
+  type ObjectOfKind,
   type WatchedKind,
 } from '../api/clients.ts'
 import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
@@ -98,12 +99,11 @@ export const createCachingKubernetesApi = (
     listCached: (kind, namespace, labels = {}) =>
       listCachedObjects(
         namespace === null ? watchCaches.filter((c) => c.target.kind === kind) : [cacheOf(kind, namespace)],
-        {
-          namespace,
-          labels,
-        },
-      ),
-    getCached: (kind, namespace, name) => cacheOf(kind, namespace)?.get(namespace, name) ?? null,
+        namespace,
+        labels,
+      ) as ObjectOfKind<typeof kind>[],
+    getCached: (kind, namespace, name) =>
+      (cacheOf(kind, namespace)?.get(namespace, name) ?? null) as ObjectOfKind<typeof kind> | null,
     kindWithStalledWatch: () =>
       (watchCaches.find((c) => c.msSinceLastContact() > CACHE_STALE_AFTER_MS)?.target.kind as
         | WatchedKind
@@ -188,7 +188,7 @@ const withSecretCache = (api: CachingKubernetesApi): CachingKubernetesApi => {
     ...api,
     getCached: (kind, namespace, name) =>
       kind === 'Secret'
-        ? (secrets.get(`${namespace}/${name}`) ?? null)
+        ? ((secrets.get(`${namespace}/${name}`) ?? null) as ObjectOfKind<typeof kind> | null)
         : api.getCached(kind, namespace, name),
     async getFromServer(kind, namespace, name) {
       const found = await api.getFromServer(kind, namespace, name)
@@ -202,15 +202,11 @@ const withSecretCache = (api: CachingKubernetesApi): CachingKubernetesApi => {
   }
 }
 
-type ListFilter = {
-  /** The namespace to list objects from, or null for all namespaces. */
-  readonly namespace: string | null
-  readonly labels: Readonly<Record<string, string>>
-}
-
+/** A null `namespace` matches all namespaces. */
 const listCachedObjects = (
   caches: readonly (WatchCache | undefined)[],
-  { namespace, labels }: ListFilter,
+  namespace: string | null,
+  labels: Readonly<Record<string, string>>,
 ): KubeObject[] => {
   const selector = Object.entries(labels)
   const found: KubeObject[] = []
@@ -255,12 +251,13 @@ const readClusterScoped = async (
   }
 }
 
-export const getObjectOrNull = async (
+/** Returns the object at `path`, or null if it does not exist. Its type `O` is not checked. */
+export const getObjectOrNull = async <O = KubeObject>(
   kube: Pick<KubeClient, 'request'>,
   path: string,
-): Promise<KubeObject | null> => {
+): Promise<O | null> => {
   try {
-    return (await kube.request({ method: 'GET', path })) as KubeObject
+    return (await kube.request({ method: 'GET', path })) as O
   } catch (error) {
     if (error instanceof ApiError && error.code === HTTP_NOT_FOUND) return null
     throw error

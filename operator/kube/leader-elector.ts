@@ -85,11 +85,11 @@ const readLease = async (
   kube: Pick<KubeClient, 'request'>,
   { namespace, leaseName }: ElectionOptions,
 ): Promise<Lease | null> => {
-  const object = await getObjectOrNull(
+  const object = await getObjectOrNull<LeaseObject>(
     { request: (request) => kube.request({ ...request, timeoutMs: LEASE_REQUEST_TIMEOUT_MS }) },
     apiPathOf('Lease', namespace, leaseName),
   )
-  return object === null ? null : parseLeaseObject(object as unknown as LeaseObject)
+  return object === null ? null : parseLeaseObject(object)
 }
 
 const parseLeaseObject = ({ metadata, spec = {} }: LeaseObject): Lease => ({

@@ -12,7 +12,7 @@ const statefulSetWithVersion = (version: string, more: object = {}): KubeObject 
   metadata: { name: 'demo', namespace: 'ns', uid: 'u-1', resourceVersion: version, ...more },
 })
 const cacheContaining = (object: KubeObject | null): Pick<KubernetesApi, 'getCached'> => ({
-  getCached: () => object,
+  getCached: () => object as never,
 })
 
 test('after a write, the cache counts as stale until it has that resourceVersion or a newer one', () => {

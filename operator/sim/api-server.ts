@@ -9,6 +9,7 @@ import {
   HTTP_CONFLICT,
   HTTP_NOT_FOUND,
   type KubeObject,
+  type ObjectOfKind,
   type WatchedKind,
 } from '../api/clients.ts'
 
@@ -16,6 +17,7 @@ export type JsonObject = Record<string, unknown>
 type MutableMetadata = { -readonly [K in keyof KubeObject['metadata']]: KubeObject['metadata'][K] }
 /** An object in the simulated API server. An update replaces the object instead of mutating it. */
 export type StoredObject = KubeObject & { readonly kind: WatchedKind }
+type Stored<K> = StoredObject & ObjectOfKind<K>
 
 export type ChangeLogEntry = { readonly type: 'put' | 'gone'; readonly object: StoredObject }
 
@@ -35,8 +37,8 @@ export class ApiServer {
     this.currentTimestamp = nowText
   }
 
-  get(kind: WatchedKind, namespace: string, name: string): StoredObject | null {
-    return this.objectsByKey.get(objectKeyOf(kind, namespace, name)) ?? null
+  get<K extends WatchedKind>(kind: K, namespace: string, name: string): Stored<K> | null {
+    return (this.objectsByKey.get(objectKeyOf(kind, namespace, name)) ?? null) as Stored<K> | null
   }
 
   list(kind: WatchedKind): StoredObject[] {
@@ -224,8 +226,8 @@ export class OperatorWatchCache {
     }
   }
 
-  get(kind: WatchedKind, namespace: string, name: string): StoredObject | null {
-    return this.objectsByKey.get(objectKeyOf(kind, namespace, name)) ?? null
+  get<K extends WatchedKind>(kind: K, namespace: string, name: string): Stored<K> | null {
+    return (this.objectsByKey.get(objectKeyOf(kind, namespace, name)) ?? null) as Stored<K> | null
   }
 
   list(kind: WatchedKind, labels: Readonly<Record<string, string>>): StoredObject[] {

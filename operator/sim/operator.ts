@@ -126,7 +126,7 @@ const faultInjectingKubernetesApi = (s: SimEnvironment, cache: OperatorWatchCach
   }
   const { apiServer, invariants } = s
   return {
-    listCached: (kind, _namespace, labels = {}) => cache.list(kind, labels),
+    listCached: (kind, _namespace, labels = {}) => cache.list(kind, labels) as never,
     getCached: (kind, namespace, name) => cache.get(kind, namespace, name),
     kindWithStalledWatch: () => null,
     readClusterScoped: () => Promise.resolve(null),

@@ -559,9 +559,7 @@ export class Simulation {
       return `${raftGroup.voters().length} voters exist, expected ${voters}`
     if (raftGroup.members.some((m) => raftGroup.liveProcessOfMember(m.id, this.nowMs) === null))
       return 'some Raft members are not running'
-    const ready = (resource.status as { conditions: { type: string; status: string }[] }).conditions.find(
-      (c) => c.type === 'Ready',
-    )
+    const ready = resource.status!.conditions!.find((c) => c.type === 'Ready')
     return ready?.status === 'True' ? '' : 'the Ready condition is not True'
   }
 }

@@ -24,9 +24,9 @@ export class InMemoryCluster {
   constructor() {
     const get = (kind: string, _: string, name: string) => this.objects.get(`${kind}/${name}`) ?? null
     const api: TorrentsApi = {
-      listCached: (kind) => [...this.objects.values()].filter((object) => object.kind === kind),
-      getCached: get,
-      getFromServer: async (...key) => get(...key),
+      listCached: (kind) => [...this.objects.values()].filter((object) => object.kind === kind) as never,
+      getCached: (...key) => get(...key) as never,
+      getFromServer: async (...key) => get(...key) as never,
       serverSideApply: async (object) => this.put(object),
       patchMetadata: async (kind, namespace, name, metadata) => {
         const before = get(kind, namespace, name)!

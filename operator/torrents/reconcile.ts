@@ -3,7 +3,6 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatasetSource } from '@skep/wire/agent/datasets.ts'
-import type { KubeObject } from '../api/clients.ts'
 import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
 import type { Torrent } from '../api/types.ts'
@@ -51,7 +50,7 @@ export async function reconcileTorrents(context: TorrentsContext): Promise<numbe
   const skipped = new Set(runningGroupKeys)
   const groups = await observeAgents(api, context.clientsByPodUid, context.identity, context.nowMs(), skipped)
   reportNewTokenErrors(context, groups)
-  const torrents = api.listCached('Torrent', null) as unknown as readonly Torrent[]
+  const torrents = api.listCached('Torrent', null)
   if (groups.length === 0 && torrents.length === 0) return null
   const existing = new Set(torrents.map(datasetNameOf))
   const torrentsByGroup = Map.groupBy(torrents, (torrent) => {
@@ -122,17 +121,16 @@ async function reconcileTorrent(
   const needsSource = plan.commands.some((command) => command.kind === 'set' && command.needsSource)
   const source = needsSource ? await loadSource(api, torrent) : undefined
   if (source !== undefined && 'reason' in source) plan = planTorrent({ ...view, blocker: source })
-  const regarding = torrent as unknown as KubeObject
   const status = { ...plan.status, ...('agents' in group && { agentsNamespace: group.namespace }) }
   // If the cached Torrent is outdated, this write fails, so no second agent is told to fetch.
-  await writeStatusIfChanged(context, regarding, status)
+  await writeStatusIfChanged(context, torrent, status)
   await sendCommands(
     torrent,
     agents,
     plan.commands,
     source !== undefined && 'kind' in source ? source : undefined,
   )
-  for (const event of plan.events) await api.recordEvent({ regarding, ...event })
+  for (const event of plan.events) await api.recordEvent({ regarding: torrent, ...event })
   return plan.isBusy
 }
 

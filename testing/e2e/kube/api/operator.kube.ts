@@ -122,10 +122,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       assert.equal(first?.plan.step.kind, 'apply')
       assert.equal(first?.wroteStatus, true)
       const seen = await waitUntil(async () => {
-        const now = await observeCluster(
-          context,
-          api.getCached('TrackerCluster', 'default', name) as unknown as TrackerCluster,
-        )
+        const now = await observeCluster(context, api.getCached('TrackerCluster', 'default', name)!)
         return now.staleCacheReason === null ? now : null
       })
       const wrong = seen.driftedObjects.map((d) => `${d.kind} ${d.name} absent=${d.isMissing}`)
@@ -360,8 +357,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     const guard = guardOf('default/skep-operator')
     assert.equal(await isAllowed(guard, 'pruned'), true)
     const cachedLabels = () =>
-      (api.getCached('TrackerCluster', 'default', 'pruned') as unknown as TrackerCluster).spec.services?.udp
-        ?.labels
+      api.getCached('TrackerCluster', 'default', 'pruned')!.spec.services?.udp?.labels
     const applyCrd = async (crd: object): Promise<void> => {
       const done = await server.kubectl(['apply', '--server-side', '-f', '-'], JSON.stringify(crd))
       assert.equal(done.code, 0, done.err)
