@@ -17,23 +17,34 @@ export const parseDurationToMs = (text: string): number | null => {
   return sum
 }
 
-const BYTES_PER_UNIT: Readonly<Record<string, number>> = {
+const MULTIPLIER_BY_QUANTITY_SUFFIX: Readonly<Record<string, number>> = {
+  n: 1e-9,
+  u: 1e-6,
+  m: 1e-3,
   '': 1,
   k: 1e3,
   M: 1e6,
   G: 1e9,
   T: 1e12,
+  P: 1e15,
+  E: 1e18,
   Ki: 2 ** 10,
   Mi: 2 ** 20,
   Gi: 2 ** 30,
   Ti: 2 ** 40,
+  Pi: 2 ** 50,
+  Ei: 2 ** 60,
+}
+
+/** Parses any Kubernetes quantity, such as 100m or 2Gi. Returns null if it is invalid. */
+export const parseQuantity = (text: string): number | null => {
+  const m = /^([+-]?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$/.exec(text)
+  return m === null ? null : Number(m[1]) * MULTIPLIER_BY_QUANTITY_SUFFIX[m[2] ?? '']!
 }
 
 /** Parses a Kubernetes quantity such as 512Mi, 2Gi or 1.5G into bytes. Returns null if it is invalid. */
-export const parseByteQuantity = (text: string): number | null => {
-  const m = /^(\d+(?:\.\d+)?)(Ki|Mi|Gi|Ti|k|M|G|T)?$/.exec(text)
-  return m === null ? null : Math.floor(Number(m[1]) * BYTES_PER_UNIT[m[2] ?? '']!)
-}
+export const parseByteQuantity = (text: string): number | null =>
+  /^\d+(\.\d+)?([KMGT]i|[kMGT])?$/.test(text) ? Math.floor(parseQuantity(text)!) : null
 
 export const formatMebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)}Mi`
 

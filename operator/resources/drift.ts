@@ -4,6 +4,7 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import { DESIRED_STATE_HASH_ANNOTATION } from '../api/labels.ts'
+import { parseQuantity } from '../api/units.ts'
 
 /** Returns the path of the first field that differs, or null if there is no drift. */
 export const firstDriftedFieldPath = (desired: KubeObject, actual: KubeObject): string | null => {
@@ -49,28 +50,4 @@ const isSameScalarOrQuantity = (desired: unknown, actual: unknown, path: string)
   if (!QUANTITY_FIELD_PATH_PATTERN.test(path)) return false
   const [a, b] = [parseQuantity(String(desired)), parseQuantity(String(actual))]
   return a !== null && a === b
-}
-
-const MULTIPLIER_BY_QUANTITY_SUFFIX: Readonly<Record<string, number>> = {
-  n: 1e-9,
-  u: 1e-6,
-  m: 1e-3,
-  '': 1,
-  k: 1e3,
-  M: 1e6,
-  G: 1e9,
-  T: 1e12,
-  P: 1e15,
-  E: 1e18,
-  Ki: 2 ** 10,
-  Mi: 2 ** 20,
-  Gi: 2 ** 30,
-  Ti: 2 ** 40,
-  Pi: 2 ** 50,
-  Ei: 2 ** 60,
-}
-
-const parseQuantity = (text: string): number | null => {
-  const m = /^([+-]?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$/.exec(text)
-  return m === null ? null : Number(m[1]) * MULTIPLIER_BY_QUANTITY_SUFFIX[m[2] ?? '']!
 }
