@@ -102,7 +102,7 @@ export class DatasetFiles {
         missingBytes += file.lengthBytes
       }
     }
-    // The pieces that replace those of a copy count as new data. Without space for both, download whole files.
+    // The pieces that overwrite a copy also count as new data. If both do not fit, download whole files.
     const mayCopy = await claimSpace(infoHash, 2 * missingBytes).then(
       () => true,
       () => false,

@@ -28,7 +28,7 @@ export type FetchOptions = Omit<ClientOptions, 'authorization' | 'ca'> & {
     readonly isDirectory: boolean
   }
   readonly knownFiles?: readonly KnownFile[]
-  /** Receives the bytes that remain to be written, at the start and before each write. A rejection ends the run. */
+  /** Receives the remaining bytes at the start and before each write. A rejection ends the run. */
   readonly claimSpace?: (neededBytes: number) => Promise<void>
   /** Reports bytes from the origin, and the completed fraction of the source (0 if its size is unknown). */
   readonly onBytes: (count: number, fraction: number) => void

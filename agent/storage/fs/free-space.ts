@@ -1,5 +1,5 @@
-// The free space of file systems: a cached value for status reports, checks before writing, and a reserve that
-// several writers respect together.
+// The free space of file systems: a cached value for status reports, checks before writing, and a reserve
+// that several writers respect together.
 
 import { statfs } from 'node:fs/promises'
 
@@ -64,7 +64,7 @@ export async function requireFreeSpace(directory: string, neededBytes: number): 
 
 /**
  * Replaces the claim of `writer` with the bytes that it still has to write. A claim of 0 always succeeds.
- * Rejects, and ends the claim, if the bytes do not fit beside the reserve and the claims of the other writers.
+ * Rejects, and ends the claim, if the bytes do not fit beside the reserve and the other writers' claims.
  */
 export type ClaimSpace = (writer: string, neededBytes: number) => Promise<void>
 
