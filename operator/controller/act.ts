@@ -14,11 +14,16 @@ import {
   type WatchedKind,
 } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
-import { CLUSTER_FINALIZER, ownerReferencesTo, shardNumberOf } from '../api/labels.ts'
+import {
+  CLUSTER_FINALIZER,
+  ownerReferencesTo,
+  shardNumberOf,
+  USER_ACTION_ANNOTATIONS,
+} from '../api/labels.ts'
 import { configMapName, jobName, replicaClaimName } from '../api/names.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
-import type { TrackerBackup, TrackerCluster } from '../api/types.ts'
+import type { TrackerCluster } from '../api/types.ts'
 import { backupClaimName } from '../resources/backup.ts'
 import { type BackupToRestore, buildReplicaVolumeJob } from '../resources/jobs.ts'
 import { buildDesiredObjects, withHashAnnotation } from '../resources/objects.ts'
@@ -51,7 +56,9 @@ export const executeStep = async (
     case 'remove-finalizer':
       return await addOrRemoveFinalizer(writer, step.kind === 'add-finalizer')
     case 'clear-recover':
-      return await clearRecoverAnnotation(writer, step)
+      return await writer.patchClusterMetadata({
+        annotations: { [USER_ACTION_ANNOTATIONS.recoverQuorum]: null },
+      })
     case 'apply':
       await applyObjects(writer, step)
       break
@@ -139,7 +146,7 @@ const createWriter = (context: ReconcileContext, trackerCluster: TrackerCluster)
         resourceVersion,
       })
       recentWrites.recordWrite({ ...done, kind: 'TrackerCluster' }, context.nowMs())
-      return done as unknown as TrackerCluster
+      return done as TrackerCluster
     },
     async deleteObject(kind, what, uid, options) {
       await api.delete(kind, namespace, what, { ...options, uid })
@@ -154,18 +161,6 @@ const addOrRemoveFinalizer = (
 ): Promise<TrackerCluster> => {
   const others = (trackerCluster.metadata.finalizers ?? []).filter((f) => f !== CLUSTER_FINALIZER)
   return patchClusterMetadata({ finalizers: desired ? [...others, CLUSTER_FINALIZER] : others })
-}
-
-const clearRecoverAnnotation = async (
-  { trackerCluster, patchClusterMetadata }: Writer,
-  { annotationValue }: StepOfKind<'clear-recover'>,
-): Promise<TrackerCluster> => {
-  const found = Object.entries(trackerCluster.metadata.annotations ?? {}).find(
-    ([, v]) => v === annotationValue,
-  )
-  return found === undefined
-    ? trackerCluster
-    : await patchClusterMetadata({ annotations: { [found[0]]: null } })
 }
 
 const desiredObjectsOf = (
@@ -207,7 +202,7 @@ const applyObjects = async (
 const resizeStatefulSet = async (writer: Writer, step: StepOfKind<'set-size'>): Promise<void> => {
   const { name, namespace } = writer.trackerCluster.metadata
   const existing = await writer.context.api.getFromServer('StatefulSet', namespace, name)
-  const now = (existing?.spec as { replicas?: number } | undefined)?.replicas
+  const now = existing?.spec?.replicas
   if (existing === null || now !== step.fromReplicas)
     throw new ApiError(
       HTTP_CONFLICT,
@@ -435,7 +430,5 @@ const resolveRestoreSource = ({ context, trackerCluster }: Writer): BackupToRest
   if (backup === undefined) throw new StepFailedError('spec.restoreFrom sets neither backup nor claimName')
   const found = context.api.getCached('TrackerBackup', trackerCluster.metadata.namespace, backup)
   if (found === null) throw new StepFailedError(`spec.restoreFrom.backup: TrackerBackup ${backup} not found`)
-  const taken = found as unknown as TrackerBackup
-  const last = file ?? taken.status?.lastFile
-  return { claimName: backupClaimName(taken), file: last }
+  return { claimName: backupClaimName(found), file: file ?? found.status?.lastFile }
 }
