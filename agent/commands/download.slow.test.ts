@@ -26,7 +26,7 @@ import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
 const FILES = { 'a.bin': randomBytes(6_000_000), 'b.jpg': randomBytes(300_000) }
 const cwd = mkdtempSync(join(tmpdir(), 'skep-download-'))
-const env = bareEnvironment({ SKEP_AGENT_LISTEN_HOST: '127.0.0.1', SKEP_AGENT_LSD: 'off' })
+const env = bareEnvironment({ SKEP_AGENT_LISTEN_HOST: '127.0.0.1' })
 const skep = (...args: string[]) => spawnProgram(skepCommand([...args, '--lan']), { cwd, env })
 const listFiles = (dir: string): string[] =>
   readdirSync(join(cwd, dir), { recursive: true, encoding: 'utf8' }).sort()
@@ -43,7 +43,7 @@ after(async () => {
   assert.deepEqual([code, out], [0, `${link}\n`])
   assert.match(
     err,
-    /on this machine can download.*\nIt is not announced on the public DHT.\nSkipped .*: \.hidden/,
+    /on this machine can download.*\nIt is not announced on the public DHT.\nSkipped .*: \.hidden\nRecipients must use skep download --lan/,
   )
 })
 
@@ -116,6 +116,7 @@ test('takes a .torrent file or its URL', async () => {
 
 for (const [args, exitCode, message] of [
   [['share', 'missing'], 66, /missing: no such file or directory/],
+  [['share', '--proxy=socks5://127.0.0.1:9', 'photos'], 64, /--lan needs --tracker/],
   [['download', 'missing.torrent'], 66, /missing.torrent: no such file or directory/],
   [['download', 'magnet:?xt=1'], 64, /invalid magnet link/],
   [['download', 'photos'], 64, /photos is not a .torrent file; to share it, use skep share/],
@@ -126,5 +127,5 @@ for (const [args, exitCode, message] of [
     const { code, out, err } = await skep(...args).ended
     assert.match(err, message)
     assert.deepEqual([code, out], [exitCode, ''])
-    if (args.length > 2) assert.deepEqual(listFiles('empty'), [])
+    if (args.length > 3) assert.deepEqual(listFiles('empty'), [])
   })

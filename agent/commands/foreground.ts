@@ -36,7 +36,10 @@ export const addNetworkFlags = (command: Command): Command =>
   command
     .option('--json', 'Print the result as JSON, and no progress.')
     .optionsGroup('Network:')
-    .option('--lan', 'Stay off the public DHT, and do not ask the router to forward a port.')
+    .option(
+      '--lan',
+      'Use no DHT, local discovery or port mapping, only the addresses in the link and --tracker.',
+    )
     .option('--tracker <url>', 'Announce URL of a tracker. Can be repeated.', appendValue)
     .option('--listen-port <port>', 'Port for peers. Default: a free port.')
     .option('--max-down <size>', 'Download limit per second, such as 5MB.')
@@ -52,9 +55,9 @@ export function agentOptionsOf(command: Command): AgentOptions {
   const { maxDown, maxUp, bindInterface, proxy, listenHost, trackers, dht, lsd, portMapping } = config
   const { lan, listenPort } = command.opts()
   return {
-    ...{ maxDown, maxUp, bindInterface, proxy, listenHost, trackers, lsd },
+    ...{ maxDown, maxUp, bindInterface, proxy, listenHost, trackers },
     ...(listenPort !== undefined && { listenPort: config.listenPort }),
-    ...(lan ? { dht: 'off', portMapping: false } : { dht, portMapping }),
+    ...(lan ? { dht: 'off', lsd: false, portMapping: false } : { dht, lsd, portMapping }),
   }
 }
 

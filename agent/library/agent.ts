@@ -36,7 +36,7 @@ export type AgentOptions = {
   readonly trackers?: readonly string[]
   /** Default: `fallback`, which uses the public DHT while trackers fail or return no peers. */
   readonly dht?: 'on' | 'off' | 'fallback'
-  /** Local service discovery (BEP 14). Default: true. */
+  /** Announces each info-hash on the local network (BEP 14) and to trackers found there. Default: true. */
   readonly lsd?: boolean
   /** Asks the router to forward the listen port. Default: true, unless `bindInterface` or `proxy` is set. */
   readonly portMapping?: boolean

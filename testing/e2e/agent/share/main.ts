@@ -1,4 +1,4 @@
-// Entry point of `npm run e2e -- share`. Runs `skep share` with its default settings on a LAN without the
+// Entry point of `npm run e2e -- share`. Runs `skep share` with and without `--lan` on a LAN without the
 // Internet, and downloads its link with each client on another host.
 
 import assert from 'node:assert/strict'
@@ -19,7 +19,8 @@ const CLIENT_NAMES = ['libtorrent', 'transmission', 'aria2']
 
 async function testShare(suite: Suite): Promise<void> {
   const { folder } = suite
-  const [sender, ...hosts] = await buildNetwork(['sender', 'skep', 'full disk', ...CLIENT_NAMES])
+  const names = ['sender', 'lan sender', 'lan recipient', 'skep', 'full disk', ...CLIENT_NAMES]
+  const [sender, lanSender, lanRecipient, ...hosts] = await buildNetwork(names)
   const env = bareEnvironment({ XDG_STATE_HOME: join(folder, 'state') })
   const skep = (host: Host, ...args: string[]): WatchedProcess =>
     spawnProgram(skepCommand(args, { commandPrefix: host.enter }), { cwd: folder, env })
@@ -86,6 +87,38 @@ async function testShare(suite: Suite): Promise<void> {
     )
   })
   await downloadWithEachClient('beside-a-tracker', secondLink)
+
+  const lanLink = await skep(lanSender!, 'share', 'photos', '--lan').nextLine()
+  await downloadWithEachClient('lan', lanLink)
+  const lanDownload = skep(lanRecipient!, 'download', lanLink, '--lan', '-o', 'quiet')
+  await checkLanPrivacy(suite, lanLink, lanDownload, [sender!, lanSender!, lanRecipient!])
+}
+
+/** Checks a transfer between `lanHosts`, which both use `--lan`. `defaultSender` has shared without it. */
+async function checkLanPrivacy(
+  suite: Suite,
+  link: string,
+  download: WatchedProcess,
+  [defaultSender, ...lanHosts]: readonly [Host, ...Host[]],
+): Promise<void> {
+  await suite.scenario('with --lan, the link names only the sender, although a tracker runs', async () => {
+    const fields = new URLSearchParams(link)
+    assert.deepEqual(fields.getAll('tr'), [`http://${fields.get('x.pe')}/announce`])
+  })
+  await suite.scenario('with --lan, neither the sender nor the recipient sends a multicast', async () => {
+    const { code, err } = await download.ended
+    assert.equal(code, 0, err)
+    assert.ok(countSentMulticasts(defaultSender) > 0, 'the counter misses the multicasts of a default share')
+    assert.deepEqual(lanHosts.map(countSentMulticasts), [0, 0])
+  })
+}
+
+/** Returns how many IPv4 multicast packets a host has sent. Both LSD and tracker discovery send them. */
+function countSentMulticasts({ enter: [program, ...args] }: Host): number {
+  const counters = execFileSync(program!, [...args, 'nstat', '-asz', 'IpExtOutMcastPkts'], {
+    encoding: 'utf8',
+  })
+  return Number(/Pkts +(\d+)/.exec(counters)![1])
 }
 
 await runSuite(
