@@ -34,8 +34,10 @@ export async function runImportCommand(context: CommandContext, path: string): P
   if (!dryRun) await importCategories(context, profile, agent, mapPath)
   for (const { name, read } of inImportOrder(profile))
     try {
-      const result = await client.request({ command: 'import', torrent: adapt(read()), dryRun })
+      const { warning, ...torrent } = read()
+      const result = await client.request({ command: 'import', torrent: adapt(torrent), dryRun })
       torrents.push(result)
+      if (warning && !result.known) context.printToStderr(sanitizeForTerminal(`${name}: ${warning}`))
       if (!json && !result.known) print(sanitizeForTerminal(describeResult(result, dryRun)))
     } catch (error) {
       failed.push({ name, error: (error as Error).message })

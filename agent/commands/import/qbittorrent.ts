@@ -7,7 +7,6 @@ import { tmpdir } from 'node:os'
 import { basename, dirname, isAbsolute, join } from 'node:path'
 import type { FilePriority } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
-import type { ImportedTorrent } from '@skep/wire/agent/import.ts'
 import type { Bencode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Dictionary } from '@skep/wire/bittorrent/file-names.ts'
@@ -34,6 +33,7 @@ import {
   ProfileError,
   type Progress,
   progressOf,
+  type SavedTorrent,
 } from './saved-torrent.ts'
 
 const INCOMPLETE_FILE_SUFFIX = '.!qB'
@@ -51,6 +51,8 @@ const PROFILE_LAYOUTS = [
 type Folders = {
   readonly defaultFolder: string | null
   readonly folderByCategory: Profile['folderByCategory']
+  /** Returns the share limits modes of a category ('' for none), of its parents and of the profile. */
+  readonly limitModesOf?: (category: string) => unknown[]
 }
 
 /** Returns the profile at `path`, or null if there is none. */
@@ -67,13 +69,17 @@ export function readQbittorrentProfile(path: string): Profile | null {
     new RegExp(`^Session\\\\${name}="?(.*?)"?\\r?$`, 'm').exec(settings)?.[1] || null
   const isVersion5 = Number(/^MigrationVersion=(\d+)/m.exec(settings)?.[1]) >= 8
   const defaultFolder = setting('DefaultSavePath')
-  const folderByCategory = parseCategories(
-    readTextIfExists(join(config, 'categories.json')),
-    defaultFolder,
-    isVersion5,
-  )
+  const categoriesText = readTextIfExists(join(config, 'categories.json')) || '{}'
+  const folderByCategory = parseCategories(categoriesText, defaultFolder, isVersion5)
+  const categories = JSON.parse(categoriesText)
+  // Without qBittorrent.conf, the global mode is not known.
+  const globalMode = settings && (setting('ShareLimitsMode') ?? 'MatchAny')
+  const limitModesOf = (category: string): unknown[] =>
+    category === ''
+      ? [globalMode]
+      : [categories[category]?.share_limits_mode, ...limitModesOf(category.replace(/\/?[^/]*$/, ''))]
   const usesDatabase = setting('ResumeDataStorageType') === 'SQLite' || !existsSync(join(data, 'BT_backup'))
-  const folders = { defaultFolder, folderByCategory }
+  const folders = { defaultFolder, folderByCategory, limitModesOf }
   return {
     clientName: 'qBittorrent',
     peerPort: Number(setting('Port')) || null,
@@ -101,7 +107,7 @@ export function parseCategories(
   defaultFolder: string | null,
   inheritsFolders = false,
 ): Profile['folderByCategory'] {
-  const parsed = v.safeParse(CategoriesFile, text || '{}')
+  const parsed = v.safeParse(CategoriesFile, text)
   if (!parsed.success) throw new ProfileError(`categories.json is damaged: ${parsed.issues[0].message}`)
   const folders = new Map<string, string | null>()
   // qBittorrent sorts the names, so a parent comes before its subcategories.
@@ -144,6 +150,7 @@ const COLUMN_BY_RESUME_FIELD = {
   'qBt-ratioLimit': 'ratio_limit',
   'qBt-seedingTimeLimit': 'seeding_time_limit',
   'qBt-inactiveSeedingTimeLimit': 'inactive_seeding_time_limit',
+  'qBt-shareLimitsMode': 'share_limits_mode',
   paused: 'stopped',
 }
 
@@ -187,8 +194,8 @@ export function parseQbittorrentTorrent(
   resume: Dictionary,
   torrentFile: Uint8Array | null,
   savedAtMs: number,
-  { defaultFolder, folderByCategory }: Folders,
-): ImportedTorrent {
+  { defaultFolder, folderByCategory, limitModesOf }: Folders,
+): SavedTorrent {
   const source = torrentFile === null ? magnetSourceOf(resume) : readTorrent(torrentFile)
   const { files, pieces, isComplete, isTrusted } = readProgress(resume, source.file?.contents ?? null)
   const category = asText(resume.get('qBt-category')) || null
@@ -219,7 +226,7 @@ export function parseQbittorrentTorrent(
     category,
     autoManaged: manualFolder === '',
     labels: asTexts(resume.get('qBt-tags')),
-    goal: readGoal(resume),
+    ...readGoal(resume, limitModesOf?.(category ?? '')),
     paused: isManual && asCount(resume.get('paused')) > 0,
     forced: isManual && asCount(resume.get('paused')) === 0,
     sequential: asCount(resume.get('sequential_download')) > 0,
@@ -276,7 +283,22 @@ function readPieces(resume: Dictionary, { piecesCount }: Contents): PieceTest {
 const toFilePriority = (value: Bencode | undefined): FilePriority =>
   value === 0 ? 'skip' : asCount(value) > 4 ? 'high' : 'normal'
 
-function readGoal(resume: Dictionary): GoalOverrides {
+/**
+ * Returns a torrent's goal. Since qBittorrent 5.3, a mode says whether any limit (`MatchAny`) or all limits
+ * (`MatchAll`) must be met, and `Default` inherits the mode. A goal can express only `MatchAny`.
+ */
+function readGoal(
+  resume: Dictionary,
+  inheritedModes: unknown[] = [],
+): Pick<SavedTorrent, 'goal' | 'warning'> {
+  const ownMode = asText(resume.get('qBt-shareLimitsMode'))
+  const mode = [ownMode, ...inheritedModes].find((value) => value && value !== 'Default') ?? ownMode
+  if (mode && mode !== 'MatchAny')
+    return {
+      // An omitted limit would come from the agent's global goal.
+      goal: { ratio: null, seedingSeconds: null, idleSeconds: null },
+      warning: `it seeds without limits, because its share limits mode in qBittorrent (${mode}) may require all limits to be met; set a limit with skep agent goal`,
+    }
   const goal: GoalOverrides = {}
   // Ratios are in thousandths and times in minutes. -1 means no limit, and -2 means the global limit.
   for (const [name, field, divisor, factor] of [
@@ -289,5 +311,5 @@ function readGoal(resume: Dictionary): GoalOverrides {
     if (value >= 0) goal[name] = (value * factor) / divisor
     else if (value / divisor === -1) goal[name] = null
   }
-  return goal
+  return { goal }
 }

@@ -11,6 +11,9 @@ import { bitfieldByteLength, setBit } from '../../torrent/state/bitfield.ts'
 /** A profile or one of its torrents cannot be read. The message is for the user. */
 export class ProfileError extends Error {}
 
+/** A torrent to import. `warning` tells the user about a setting that is not kept. */
+export type SavedTorrent = ImportedTorrent & { readonly warning?: string }
+
 /** The profile of another client. Reading it changes nothing in it. */
 export type Profile = {
   readonly clientName: string
@@ -18,7 +21,7 @@ export type Profile = {
   readonly peerPort: number | null
   readonly folderByCategory: ReadonlyMap<string, string | null>
   /** The torrents in queue order, as far as the client stores it. `read` throws if one cannot be read. */
-  readonly torrents: readonly { readonly id: string; readonly read: () => ImportedTorrent }[]
+  readonly torrents: readonly { readonly id: string; readonly read: () => SavedTorrent }[]
 }
 
 /** Clients store times in whole seconds, and may write their last blocks just after a download completes. */
