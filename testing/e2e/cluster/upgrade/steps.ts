@@ -10,12 +10,11 @@ import { leaseDurationMs, type Replica, Replicas } from '@skep/testing/harness/c
 import { STALENESS_BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
+import type { Tree } from '@skep/testing/harness/release.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, trackerStats, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
 import { removeMember, waitForMemberReady } from '../faults.ts'
 import { NEXT_CLUSTER_VERSION } from './next-release.ts'
 
@@ -32,6 +31,7 @@ const DRAIN_MS = 500
 const RAISE_VERSION_AFTER = '5s'
 
 export type UpgradeOptions = {
+  readonly older: Tree
   readonly newer: Tree
   readonly seed: number
   readonly rate: number
@@ -110,17 +110,18 @@ class UpgradeRun {
   }
 
   async runSteps(): Promise<void> {
-    const { newer } = this.options
+    const { older, newer } = this.options
     const { replicas } = this
     await this.client.open(this.options.sources)
-    replicas.tree = THIS_TREE
+    replicas.tree = older
     replicas.bootstrap(3)
     await replicas.waitUntilServing()
     this.users.start()
     await this.runStep('three replicas of the older version', async () => {})
+    const oldClusterVersion = (await replicas.status(await this.waitForLeader()))!.raft!.clusterVersion!
 
     // Upgrade all replicas but one. New features must stay off while an old replica remains.
-    const saved = await this.takeBackup(THIS_TREE, 'older.skep')
+    const saved = await this.takeBackup(older, 'older.skep')
     await this.restoreBackup(newer, saved, 'the newer version restores a backup of the older version')
     const [first, second] = await this.followers()
     await this.restartWithVersion(first!, newer)
@@ -134,24 +135,24 @@ class UpgradeRun {
     )
     const later = await this.takeBackup(newer, 'mixed.skep')
     await this.restoreBackup(
-      THIS_TREE,
+      older,
       later,
       'the older version restores a backup that the newer version took in a mixed cluster',
     )
 
     // Roll back.
     await this.transferLeadership(last)
-    await this.restartWithVersion(first!, THIS_TREE, 'killed')
-    await this.restartWithVersion(second!, THIS_TREE)
+    await this.restartWithVersion(first!, older, 'killed')
+    await this.restartWithVersion(second!, older)
 
     // Upgrade all replicas. Rollback remains possible while the cluster version is unchanged.
     for (const replica of [...(await this.followers()), (await this.waitForLeader())!])
       await this.restartWithVersion(replica, newer)
     const returns = (await this.followers())[0]!
     await this.runStep('three replicas of the newer version keep the old cluster version', () =>
-      this.waitForClusterVersion(MAX_CLUSTER_VERSION),
+      this.waitForClusterVersion(oldClusterVersion),
     )
-    await this.restartWithVersion(returns, THIS_TREE)
+    await this.restartWithVersion(returns, older)
 
     // Finish the upgrade. Once the cluster version rises, the older version can no longer start.
     const raise = ['--raise-cluster-version-after', RAISE_VERSION_AFTER]
@@ -176,7 +177,7 @@ class UpgradeRun {
    */
   private async assertDowngradeRejected(replica: Replica): Promise<void> {
     const { drainingReplicas } = this
-    const { newer, folder } = this.options
+    const { older, newer, folder } = this.options
     const what = `the older version refuses to start as ${replica.name}`
     await this.runStep(what, async () => {
       drainingReplicas.add(replica)
@@ -184,7 +185,7 @@ class UpgradeRun {
       await this.client.waitForOutstanding([replica.name])
       replica.fault = 'killed'
       await this.stopReplica(replica)
-      replica.tree = THIS_TREE
+      replica.tree = older
       replica.restart()
       replica.fault = 'killed'
       const end = await until(`${what}: the process exits`, RECOVERY_TIMEOUT_MS, () =>
