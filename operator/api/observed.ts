@@ -90,7 +90,7 @@ export type ObservedBootstrapConfig = {
   readonly clusterID: string | null
   /** The number of pods that the ConfigMap has options for. */
   readonly replicas?: number
-  /** Set if an operator of release 0.5 or earlier wrote the ConfigMap. */
+  /** Set if the ConfigMap has the key `birth`. This release cannot read the volumes of such a cluster. */
   readonly isOfOldRelease?: true
 }
 

@@ -143,19 +143,6 @@ test('a restored cluster keeps its list until its policy is restored too', async
   assert.deepEqual(requests, ['demo-0 replace 1'])
 })
 
-test('a deleted policy with the finalizer of release 0.5.0 goes, and its list is disabled', async () => {
-  const w = createTestContext()
-  const { lists, requests } = fakeReplicatedAccessLists(() => [])
-  createDemoCluster(w, {}, { leader: 'demo-0' })
-  createRunningDemoPods(w, 1)
-  createTorrentPolicy(w, 'p', { infoHashes: [INFO_HASH_A] })
-  w.apiServer.patchMetadata('TorrentPolicy', 'ns', 'p', { finalizers: ['skep.dev/policy'] })
-  w.apiServer.delete('TorrentPolicy', 'ns', 'p', {})
-  await reconcilePolicy(w, lists, 'ns', 'p')
-  await disableOrphanedLists(w, lists, 'ns', 'demo')
-  assert.deepEqual([w.apiServer.get('TorrentPolicy', 'ns', 'p'), requests], [null, ['demo-0 off']])
-})
-
 test("an Allow list also has the swarms of its cluster's datasets", async () => {
   const w = createTestContext()
   const { lists, at } = fakeReplicatedAccessLists(() => [], 'Allow')

@@ -13,10 +13,8 @@ import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
 import { type ReconcileContext, readAgentsToken, replicaPodsOf } from './context.ts'
 import { controlApiAddressOf } from './observe.ts'
 import { buildDesiredAccessList, olderConflictingPolicy } from './policy-list.ts'
-import { recordChangeOfReason, removeFinalizer, writeStatusIfChanged } from './status.ts'
+import { recordChangeOfReason, writeStatusIfChanged } from './status.ts'
 
-/** Release 0.5.0 added this finalizer before it wrote a list. */
-const OLD_FINALIZER = 'skep.dev/policy'
 const REQUEUE_WHEN_NOT_READY_MS = 5000
 /** How often a policy's list is reapplied, which reverts manual changes made with `skep ctl access`. */
 const POLICY_RESYNC_INTERVAL_MS = 60_000
@@ -40,11 +38,6 @@ export const reconcilePolicy = async (
   const policy = found as unknown as TorrentPolicy
   const cluster = context.api.getCached('TrackerCluster', namespace, policy.spec.clusterName)
   const resource = cluster === null ? null : (cluster as unknown as TrackerCluster)
-  if (policy.metadata.finalizers?.includes(OLD_FINALIZER)) {
-    if (resource !== null) await recordPolicyOfList(context, resource, policy.spec.list, name)
-    await removeFinalizer(context, 'TorrentPolicy', policy, OLD_FINALIZER)
-    return null
-  }
   if (policy.metadata.deletionTimestamp !== undefined) return null
   const { readyCondition, statusFields, requeueAfterMs } = await applyPolicyToCluster(
     context,

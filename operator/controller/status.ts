@@ -2,7 +2,7 @@
 // watch events.
 
 import type { KubeObject, KubernetesApi } from '../api/clients.ts'
-import type { Condition, Torrent } from '../api/types.ts'
+import type { Condition } from '../api/types.ts'
 
 /** Writes the status if it changed. Returns the updated object, or null if nothing was written. */
 export const writeStatusIfChanged = async (
@@ -11,18 +11,6 @@ export const writeStatusIfChanged = async (
   status: object,
 ): Promise<KubeObject | null> =>
   canonicalJson(object.status ?? {}) === canonicalJson(status) ? null : await api.putStatus(object, status)
-
-/** Removes a finalizer from a resource. Rejects if the resource has changed since it was read. */
-export const removeFinalizer = (
-  { api }: { readonly api: Pick<KubernetesApi, 'patchMetadata'> },
-  kind: 'Torrent' | 'TorrentPolicy',
-  { metadata: { namespace, name, resourceVersion, finalizers = [] } }: Pick<Torrent, 'metadata'>,
-  finalizer: string,
-): Promise<KubeObject> =>
-  api.patchMetadata(kind, namespace, name, {
-    finalizers: finalizers.filter((other) => other !== finalizer),
-    resourceVersion,
-  })
 
 /** Records an event if the only condition of a resource gets another reason. */
 export const recordChangeOfReason = async (

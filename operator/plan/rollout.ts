@@ -176,8 +176,8 @@ export const waitIfVersionSkewTooLarge = (v: PlannerView): PlannerDecision | nul
   if (v.observed.bootstrapConfig?.isOfOldRelease)
     return waitDecision(
       'VersionSkew',
-      'a cluster of release 0.5 or earlier cannot be upgraded in place: reconciliation is suspended. ' +
-        'Restore a backup into a new cluster; see docs/kubernetes/upgrades.md',
+      'a cluster of a release before 0.6.0 cannot be upgraded in place: reconciliation is suspended. ' +
+        'Move it to 0.6.0 with a backup first; see docs/kubernetes/upgrades.md',
     )
   const to = parseMajorMinorVersion(v.spec.image.tag)
   const passed =

@@ -52,7 +52,7 @@ test('announce URLs come from public-url, or else from load balancers, node port
   assert.equal(urlsOf('', { type: 'LoadBalancer', nodePort: 30_001 }), undefined)
 })
 
-test('a cluster of release 0.5 is left unchanged, and Degraded gives the way forward', () => {
+test('a cluster of a release before 0.6.0 is left unchanged, and Degraded gives the way forward', () => {
   const configMap = {
     apiVersion: 'v1',
     kind: 'ConfigMap',
@@ -62,5 +62,8 @@ test('a cluster of release 0.5 is left unchanged, and Degraded gives the way for
   const observed = { ...observe('drift ConfigMap/t-config'), bootstrapConfig: readBootstrapConfig(configMap) }
   const { step, conditions } = planReconcile(observed, CASE_START_EPOCH_MS)
   assert.equal(step.kind, 'none')
-  assert.match(conditions.find(({ type }) => type === 'Degraded')!.message, /0\.5.*backup.*upgrades\.md/)
+  assert.match(
+    conditions.find(({ type }) => type === 'Degraded')!.message,
+    /before 0\.6\.0.*backup.*upgrades\.md/,
+  )
 })

@@ -69,7 +69,7 @@ export const readBootstrapConfig = (object: KubeObject): ObservedBootstrapConfig
   bootstrapMode: object.data?.[BOOTSTRAP_MODE_CONFIG_MAP_KEY] === 'create' ? 'create' : 'join',
   clusterID: object.data?.[CLUSTER_ID_CONFIG_MAP_KEY] ?? null,
   replicas: Object.keys(object.data ?? {}).filter((key) => key.endsWith('.json')).length,
-  // Up to release 0.5, the bootstrap mode had this key. The chart checks it too.
+  // The chart checks this key too.
   ...(object.data?.birth === undefined ? {} : { isOfOldRelease: true }),
 })
 

@@ -47,9 +47,8 @@ const datasetListSchema = v.object({
         fetch: v.nullable(
           v.object({
             originBytes: nonNegativeIntegerSchema,
-            // An agent of an earlier release sends neither.
-            progress: v.optional(v.number(), 0),
-            waitingAfter: v.optional(v.nullable(v.string()), null),
+            progress: v.number(),
+            waitingAfter: v.nullable(v.string()),
             infoHash: v.nullable(infoHashSchema),
             commit: v.optional(v.pipe(v.string(), v.maxLength(64))),
             unusedPatterns: v.optional(v.pipe(v.array(textSchema), v.maxLength(MAX_UNUSED_PATTERNS))),

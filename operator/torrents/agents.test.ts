@@ -66,10 +66,9 @@ test("an error about the agents' token is reported once", async () => {
   ])
 })
 
-test('the operator removes the finalizer of release 0.5.0, and adds none', async () => {
+test('the operator adds no finalizer to a Torrent', async () => {
   const cluster = new InMemoryCluster()
   cluster.putTorrent('model', { source: { urls: ['https://origin.example/model'] } })
-  Object.assign(cluster.getTorrent('model')!.metadata, { finalizers: ['skep.dev/torrent', 'other'] })
-  for (const _ of ['removal', 'next reconcile']) await cluster.reconcile()
-  assert.deepEqual(cluster.getTorrent('model')!.metadata.finalizers, ['other'])
+  await cluster.reconcile()
+  assert.equal(cluster.getTorrent('model')!.metadata.finalizers, undefined)
 })

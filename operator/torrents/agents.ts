@@ -16,13 +16,7 @@ const POD_STARTUP_GRACE_MS = 60_000
 
 export type TorrentsApi = Pick<
   KubernetesApi,
-  | 'listCached'
-  | 'getCached'
-  | 'getFromServer'
-  | 'serverSideApply'
-  | 'patchMetadata'
-  | 'putStatus'
-  | 'recordEvent'
+  'listCached' | 'getCached' | 'getFromServer' | 'serverSideApply' | 'putStatus' | 'recordEvent'
 > & {
   /** Returns the labels of all nodes by name, or null if the operator may not list nodes. */
   listNodeLabels(): Promise<LabelsByNode | null>

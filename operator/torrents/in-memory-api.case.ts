@@ -28,10 +28,6 @@ export class InMemoryCluster {
       getCached: get,
       getFromServer: async (...key) => get(...key),
       serverSideApply: async (object) => this.put(object),
-      patchMetadata: async (kind, namespace, name, metadata) => {
-        const before = get(kind, namespace, name)!
-        return this.put({ ...before, metadata: { ...before.metadata, ...metadata } })
-      },
       putStatus: async ({ kind, metadata }, status) =>
         this.put({ ...get(kind, '', metadata.name)!, status: { ...status } }),
       recordEvent: async (event) => void this.events.push(event),

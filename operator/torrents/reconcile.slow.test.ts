@@ -192,7 +192,7 @@ test('a Torrent reaches the selected nodes, reuses data in new versions and foll
     statSync(pathOn('b', 'model', infoHash!, 'weights.bin')).ino
   assert.equal(inodeOf(first), inodeOf(second))
 
-  // A new version removes the link of release 0.5.0.
+  // A new version removes a link `current` to an earlier one.
   symlinkSync(second.infoHash!, join(pathOn('c', 'model'), 'current'))
   const third = await distribute('model', { source: { urls: urls.slice(0, 1) } })
   assert.equal(third.originBytes, 0)

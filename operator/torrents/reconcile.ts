@@ -7,15 +7,13 @@ import type { KubeObject } from '../api/clients.ts'
 import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
 import type { Torrent } from '../api/types.ts'
-import { removeFinalizer, writeStatusIfChanged } from '../controller/status.ts'
+import { writeStatusIfChanged } from '../controller/status.ts'
 import { type AgentCommand, datasetNameOf, type Problem, planTorrent } from '../plan/torrents/plan.ts'
 import type { AgentView } from '../plan/torrents/publisher.ts'
 import { httpSourceOf } from '../plan/torrents/source.ts'
 import type { AgentClient } from './agent-client.ts'
 import { type Agent, type AgentGroup, keyOfGroup, observeAgents, type TorrentsApi } from './agents.ts'
 
-/** Release 0.5.0 added this finalizer. It blocks the deletion of a namespace that also has the operator. */
-const OLD_FINALIZER = 'skep.dev/torrent'
 const BUSY_POLL_INTERVAL_MS = 1000
 const IDLE_POLL_INTERVAL_MS = 5000
 /** How long a reconcile waits for a group of agents. */
@@ -99,10 +97,6 @@ async function reconcileTorrent(
   groups: readonly AgentGroup[],
 ): Promise<boolean> {
   const { api } = context
-  if (torrent.metadata.finalizers?.includes(OLD_FINALIZER)) {
-    await removeFinalizer(context, 'Torrent', torrent, OLD_FINALIZER)
-    return true
-  }
   const group = findAgentGroup(context, torrent, groups)
   if ('agents' in group && group.isForeign) return false
   const agents = 'agents' in group ? group.agents : []

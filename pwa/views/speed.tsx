@@ -95,7 +95,7 @@ function Graph({ rates, intervalSeconds }: Pick<Statistics, 'rates' | 'intervalS
   )
 }
 
-/** Polls the agent. The result is null until it replies. An agent of version 0.5.0 rejects the command. */
+/** Polls the agent. The result is null until it replies. */
 function useStatistics(): Statistics | null {
   const [statistics, setStatistics] = useState<Statistics | null>(null)
   useEffect(() => {

@@ -45,9 +45,9 @@ that the CRD defaults apply. An empty denyNetworks list is kept, because omittin
 {{- toYaml $spec }}
 {{- end -}}
 {{- if .Values.cluster.create }}
-{{- /* Only operators up to release 0.5 wrote this key. Such an operator would start the rollout before it is replaced. */ -}}
+{{- /* Only operators before release 0.6.0 wrote this key. Such an operator would start the rollout before it is replaced. */ -}}
 {{- if and .Release.IsUpgrade (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-config" (include "skep.cluster" .)) | dig "data" "birth" "") }}
-{{- fail "a cluster of release 0.5 or earlier cannot be upgraded in place, and nothing was changed. Restore a backup into a new cluster; see docs/kubernetes/upgrades.md" }}
+{{- fail "a cluster of a release before 0.6.0 cannot be upgraded in place, and nothing was changed. Move it to 0.6.0 with a backup first; see docs/kubernetes/upgrades.md" }}
 {{- end }}
 {{- $spec := include "skep.clusterSpec" . | fromYaml }}
 {{- /* Helm would reset a field that disappears from the manifest to its default, so repeat the current value. */ -}}

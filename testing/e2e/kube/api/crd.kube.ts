@@ -104,7 +104,7 @@ describe('a real API server', async () => {
     }
   })
 
-  test('the chart rejects an upgrade of a cluster of release 0.5', async () => {
+  test('the chart rejects an upgrade of a cluster of a release before 0.6.0', async () => {
     await server.kubectl(['create', 'configmap', 'old-config', '--from-literal=birth=join'])
     await server.kubectl(['create', 'configmap', 'new-config', '--from-literal=bootstrap=join'])
     for (const helm of [server.tools.helm3, server.tools.helm4]) {
@@ -127,7 +127,7 @@ describe('a real API server', async () => {
         ])
       const current = await upgrade('new')
       assert.equal(current.code, 0, current.err)
-      assert.match((await upgrade('old')).err, /0\.5.*backup.*upgrades\.md/)
+      assert.match((await upgrade('old')).err, /before 0\.6\.0.*backup.*upgrades\.md/)
     }
   })
 
