@@ -88,7 +88,7 @@ test('keeps labels across a restart, and limits the upload rate of a torrent tha
   ])
 })
 
-test('warns about the --slow-after rule of 0.5.0, and never turns its ratio into a seeding goal', async (t) => {
+test('ignores a stored slowSeeding rule, and never turns its ratio into a seeding goal', async (t) => {
   const slowSeeding = { ratio: 2, up: 5000 }
   const unset = { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'remove-data', up: 1024 }
   const set = { ...unset, idleSeconds: 60 }
@@ -110,11 +110,9 @@ test('warns about the --slow-after rule of 0.5.0, and never turns its ratio into
       encryption: 'allow',
     } as const
     const allowedPaths = { resolveGivenDirs: async () => {} } as unknown as AllowedPaths
-    const log = { warn: t.mock.fn() }
-    const load = () => SettingsStore.load(options, allowedPaths, log as unknown as Logger)
+    const load = () => SettingsStore.load(options, allowedPaths, {} as Logger)
     await (await load()).update({})
     assert.deepEqual((await load()).settings.seedingGoal, expected)
-    assert.equal(log.warn.mock.callCount(), 1)
   }
 })
 

@@ -1,7 +1,17 @@
-// Opens a data directory that version 0.5.0 wrote. It holds a complete download with a renamed file, a
-// partial download and a published file. Only its paths were edited, to start with /srv/skep.
+// Opens a data directory that release 0.6.0 wrote.
+//
+// testdata/0.6.0.tar.gz has the directories `data` and `files` after the steps below, which ran with the
+// `Fixture` of 0.6.0. Paths were then edited to start with /srv/skep, and the lock, the control token and
+// address, and the list of mount points were deleted. The archive keeps the mtimes, by which the agent
+// recognizes its files although their inodes are new.
+//
+// 1. The agent opened a directory with ALBUM, FILM and NOTES. It did not save the settings, ALBUM or NOTES
+//    again, so those have no `format`, and their resume data has `marks`.
+// 2. It downloaded SHOW and renamed a file, downloaded one piece of ISO, and downloaded and paused BOOK.
+// 3. It downloaded PHOTOS, of which the user already had one file, and published THESIS.
 
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
@@ -14,28 +24,52 @@ const ALBUM = testTorrent('album', {
 })
 const FILM = testTorrent('film.mkv', Buffer.alloc(40_000, 'frame'))
 const NOTES = { infoHash: '6b436a9928274602ea81b4c7c1249cd60a6a40f4' }
-const USER_FILES = { 'notes.txt': Buffer.alloc(20_000, 'notes') }
-const FILES = {
-  ...USER_FILES,
+const SHOW = testTorrent('show', {
+  'e1.mkv': Buffer.alloc(20_000, 'e1'),
+  'e2.mkv': Buffer.alloc(20_000, 'e2'),
+})
+const ISO = testTorrent('linux.iso', Buffer.alloc(40_000, 'iso'))
+const BOOK = testTorrent('book.pdf', Buffer.alloc(20_000, 'book'))
+const PHOTOS = testTorrent('photos', {
+  'mine.jpg': Buffer.alloc(PIECE_BYTES, 'mine'),
+  'theirs.jpg': Buffer.alloc(20_000, 'theirs'),
+})
+const THESIS = { infoHash: 'd1a686fcd8a8f21fd12334dc178ca4ee513e5180' }
+const USER_FILES = {
+  'notes.txt': Buffer.alloc(20_000, 'notes'),
+  'thesis.txt': Buffer.alloc(20_000, 'thesis'),
+  'show/subtitles.srt': Buffer.alloc(100, 'subtitles'),
+  'photos/mine.jpg': PHOTOS.files[0]!.data,
+}
+const DOWNLOADS = {
   'album/one.flac': ALBUM.files[0]!.data,
   'album/renamed.flac': ALBUM.files[1]!.data,
-  'film.mkv': FILM.data.subarray(0, PIECE_BYTES),
+  'film.mkv': FILM.data,
+  'show/e1.mkv': SHOW.files[0]!.data,
+  'show/finale.mkv': SHOW.files[1]!.data,
+  'linux.iso': ISO.data,
+  'book.pdf': BOOK.data,
+  'photos/theirs.jpg': PHOTOS.files[1]!.data,
 }
-/** The mtime in the resume data. With it, the agent recognizes its files although their inodes are new. */
-const MTIME_SECONDS = 1_700_000_000
 
-/** Copies the data directory, with `edit` applied to each text file, and writes the torrents' files. */
+/** Unpacks the directories, and applies `edit` to each text file of the data directory. */
 async function restore(t: TestContext, edit = (text: string) => text): Promise<Fixture> {
   const f = await Fixture.createWithoutAgent(t)
-  fs.cpSync(join(import.meta.dirname, 'testdata/data-0.5.0'), join(f.baseDir, 'data'), { recursive: true })
+  execFileSync('tar', ['-xzf', join(import.meta.dirname, 'testdata/0.6.0.tar.gz'), '-C', f.baseDir])
   for (const path of fs.globSync(join(f.baseDir, 'data/**/*.{json,files}')))
     fs.writeFileSync(path, edit(fs.readFileSync(path, 'utf8')).replaceAll('/srv/skep', f.baseDir))
-  f.writeFiles(FILES)
-  for (const path of Object.keys(FILES)) fs.utimesSync(f.downloadPath(path), MTIME_SECONDS, MTIME_SECONDS)
   return f
 }
 
-describe('a data directory of version 0.5.0', CONCURRENT_TEST_OPTIONS, () => {
+async function assertRemovesOnlyDownloads(f: Fixture): Promise<void> {
+  for (const torrent of [ALBUM, FILM, SHOW, ISO, BOOK]) await f.removeWithData(torrent)
+  assertReportedKeptFiles(await f.removeWithData(PHOTOS), { 'mine.jpg': 'adopted' })
+  assertReportedKeptFiles(await f.removeWithData(NOTES), { 'notes.txt': 'published' })
+  assertReportedKeptFiles(await f.removeWithData(THESIS), { 'thesis.txt': 'published' })
+  f.assertExactFiles(USER_FILES)
+}
+
+describe('a data directory of release 0.6.0', CONCURRENT_TEST_OPTIONS, () => {
   test('keeps its torrents and settings, and remove --data deletes only the downloads', async (t) => {
     const f = await restore(t)
     // The second start reads what this version has saved.
@@ -43,18 +77,28 @@ describe('a data directory of version 0.5.0', CONCURRENT_TEST_OPTIONS, () => {
       await f.restartAgent()
       assert.equal((await f.client.request({ command: 'settings' })).up, 1_000_000)
       assert.deepEqual((await f.waitForState(ALBUM, 'seeding')).labels, ['music'])
-      assert.equal((await f.waitUntilChecked(FILM)).leftBytes, FILM.data.length - PIECE_BYTES)
-      await f.waitForState(NOTES, 'seeding')
-      await assert.rejects(
-        f.client.request({ command: 'verify', torrents: [NOTES.infoHash], overwrite: true }),
-        /publish/,
-      )
+      assert.deepEqual((await f.waitForState(SHOW, 'seeding')).labels, ['tv'])
+      await f.waitForState(PHOTOS, 'seeding')
+      await f.waitForState(BOOK, 'paused')
+      for (const torrent of [FILM, ISO])
+        assert.equal((await f.waitUntilChecked(torrent)).leftBytes, torrent.data.length - PIECE_BYTES)
+      for (const torrent of [NOTES, THESIS]) {
+        await f.waitForState(torrent, 'seeding')
+        await assert.rejects(
+          f.client.request({ command: 'verify', torrents: [torrent.infoHash], overwrite: true }),
+          /publish/,
+        )
+      }
     }
-    await f.fetchFromSeeder(FILM)
-    f.assertExactFiles({ ...FILES, 'film.mkv': FILM.data })
-    for (const torrent of [ALBUM, FILM]) await f.removeWithData(torrent)
-    assertReportedKeptFiles(await f.removeWithData(NOTES), { 'notes.txt': 'published' })
-    f.assertExactFiles(USER_FILES)
+    for (const torrent of [FILM, ISO]) await f.fetchFromSeeder(torrent)
+    f.assertExactFiles({ ...USER_FILES, ...DOWNLOADS })
+    await assertRemovesOnlyDownloads(f)
+  })
+
+  test('deletes only the downloads if remove --data is the first command', async (t) => {
+    const f = await restore(t)
+    await f.restartAgent()
+    await assertRemovesOnlyDownloads(f)
   })
 
   test('spells its resolved directories through a --download-dir that is a symbolic link', async (t) => {
@@ -76,7 +120,7 @@ describe('a data directory of version 0.5.0', CONCURRENT_TEST_OPTIONS, () => {
     assert.equal((await f.client.request({ command: 'settings' })).incompleteDir, join(downloadDir, 'new'))
   })
 
-  test('keeps a file whose owner 0.5.0 had not determined', async (t) => {
+  test('keeps a file whose role is unknown', async (t) => {
     const f = await restore(t, (text) =>
       text.replace('renamed.flac","role":"created', 'renamed.flac","role":"legacy'),
     )
@@ -84,12 +128,12 @@ describe('a data directory of version 0.5.0', CONCURRENT_TEST_OPTIONS, () => {
     assertReportedKeptFiles(await f.removeWithData(ALBUM), { 'renamed.flac': 'adopted' })
   })
 
-  test('is rejected and left unchanged if a torrent last ran under an earlier version', async (t) => {
+  test('is rejected and left unchanged if a torrent has run without an ownership ledger', async (t) => {
     const f = await restore(t, (text) => text.replace('"hasLedger":true,', ''))
-    fs.rmSync(join(f.baseDir, `data/torrents/${FILM.infoHash}.files`))
+    fs.rmSync(join(f.baseDir, `data/torrents/${ALBUM.infoHash}.files`))
     const changeTimes = () => fs.globSync(join(f.baseDir, '**')).map((path) => fs.statSync(path).ctimeMs)
     const before = changeTimes()
-    await assert.rejects(f.restartAgent(), new RegExp(`${FILM.infoHash} .* before 0.5.0.*new --data-dir`))
+    await assert.rejects(f.restartAgent(), new RegExp(`${ALBUM.infoHash} .* file ownership.*new --data-dir`))
     assert.deepEqual(changeTimes(), before)
   })
 })

@@ -157,7 +157,7 @@ export class DatasetFiles {
     await removeTree(this.storeDir)
   }
 
-  /** Release 0.5.0 kept a link to the newest version. It stays until it would be wrong. */
+  /** A directory may have a link `current` to its newest version. The link stays until it would be wrong. */
   private removeOldLink(): Promise<void> {
     return unlink(join(this.visibleDir, 'current')).catch(() => {})
   }

@@ -30,8 +30,6 @@ export type SettingsUpdate = { readonly [K in keyof Settings]?: Settings[K] | un
 const SettingsFile = v.object({
   format: v.optional(v.literal(1)),
   ...v.partial(v.object(settingsFields)).entries,
-  /** A rule of version 0.5.0, which the seeding goal's action `slow` replaces. */
-  slowSeeding: v.nullish(v.object({ ratio: v.number(), up: v.number() })),
   categories: v.optional(v.array(v.object({ name: categoryNameSchema, folder: v.nullable(v.string()) })), []),
   /** The values of the startup options when the file was written. */
   options: v.optional(v.record(v.string(), v.unknown()), {}),
@@ -76,17 +74,13 @@ export class SettingsStore {
     const read = v.safeParse(v.pipe(v.string(), v.parseJson(), SettingsFile), String(text))
     if (!read.success)
       throw new UsageError(`cannot read ${store.path}: ${read.issues[0].message}; fix it or delete it`)
-    const { format, categories, slowSeeding, options: earlierOptions, ...overrides } = read.output
+    const { format, categories, options: earlierOptions, ...overrides } = read.output
     if (format === undefined) {
-      // Version 0.5.0 stored these directories with their symbolic links resolved.
+      // A file without `format` has these directories with their symbolic links resolved.
       for (const category of categories) category.folder &&= allowedPaths.asGiven(category.folder, [])
       overrides.downloadDir &&= allowedPaths.asGiven(overrides.downloadDir, [])
       overrides.incompleteDir &&= allowedPaths.asGiven(overrides.incompleteDir, [])
     }
-    // As a global goal, its ratio would also trigger the action of a torrent's own goal, which can delete
-    // files.
-    if (slowSeeding)
-      log.warn(slowSeeding, '--slow-after no longer applies; use skep agent goal --action slow')
     const saved = OPTION_SETTINGS.filter((name) => name in overrides)
     const outdated = saved.filter((name) => earlierOptions[name] !== store.defaults[name])
     for (const name of outdated) delete overrides[name]

@@ -1,5 +1,6 @@
-// Reads the torrent records of version 0.5.0, and rejects older state. A record is converted in memory and
-// gets the current format at its next atomic save, so a crash cannot leave it half converted.
+// Reads torrent records without `format`, and rejects torrents without an ownership ledger. A record is
+// converted in memory and gets the current format at its next atomic save, which an idle torrent may never
+// have.
 
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -7,7 +8,7 @@ import { UsageError } from '@skep/runtime/command.ts'
 import { exists } from '../../storage/fs/file-state.ts'
 import { readFileIfExists } from '../../storage/fs/state-files.ts'
 
-/** Parses a stored torrent record. One without `format` has the keys of version 0.5.0. */
+/** Parses a stored torrent record. One without `format` has other names for five keys. */
 export function parseRecord(json: string) {
   const stored = JSON.parse(json)
   if ('format' in stored) return stored
@@ -23,8 +24,8 @@ export function parseRecord(json: string) {
 }
 
 /**
- * Throws `UsageError` if a torrent last ran under a version before 0.5.0. Such a torrent has resume data but
- * no ownership ledger, so the paths and owners of its files are unknown.
+ * Throws `UsageError` if a torrent has run without an ownership ledger. The paths and owners of its files are
+ * then unknown.
  */
 export async function rejectOlderState(dataDir: string): Promise<void> {
   const folder = join(dataDir, 'torrents')
@@ -36,9 +37,8 @@ export async function rejectOlderState(dataDir: string): Promise<void> {
     const record = await readFileIfExists(join(folder, `${infoHash}.json`))
     if (record === null || /"format":|"hasLedger":true/.test(String(record))) continue
     throw new UsageError(
-      `cannot open ${dataDir}: torrent ${infoHash} last ran under a version before 0.5.0. Nothing was changed. ` +
-        'Start all torrents once with Skep 0.5.0, or use a new --data-dir and add the .torrent files in ' +
-        `${folder} again`,
+      `cannot open ${dataDir}: torrent ${infoHash} last ran under a release that did not record file ownership. ` +
+        `Nothing was changed. Use a new --data-dir, and add the .torrent files in ${folder} again`,
     )
   }
 }

@@ -57,7 +57,7 @@ const StoredFileRecord = v.object({
   /** The download directory that `path` is relative to. Omitted if it equals the ledger's `root`. */
   root: v.optional(v.string()),
   path: relativePathSchema,
-  /** A file with an unknown role, such as `legacy` in version 0.5.0, counts as the user's. */
+  /** A file with an unknown role, such as `legacy`, counts as the user's. */
   role: v.fallback(OwnershipRole, 'adopted'),
   /** The inode and creation time of the file that `role` applies to, as `INODE:BTIME`. */
   id: v.optional(v.string()),

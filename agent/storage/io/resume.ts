@@ -71,7 +71,7 @@ export function decodeResumeData(contents: Contents, bytes: Uint8Array): ResumeD
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const state: ReadonlyMap<string, Bencode> = decoded.value
   const [torrent, have] = [state.get('torrent'), state.get('have')]
-  // `marks`, `aside` and `unproven` are the keys of version 0.5.0.
+  // Resume data without `stats` has the keys `marks`, `aside` and `unproven` instead.
   const stats = state.get('stats') ?? state.get('marks')
   if (!(torrent instanceof Uint8Array) || !concatInfoHashes(contents).equals(torrent)) return null
   if (!(have instanceof Uint8Array) || !isValidBitfield(have, contents.piecesCount)) return null
