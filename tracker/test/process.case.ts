@@ -2,11 +2,10 @@
 // wait for events, never for a fixed time.
 
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { zstdDecompressSync } from 'node:zlib'
 import { UsageError } from '@skep/runtime/command.ts'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { type WatchedProcess, watchProcess } from '@skep/testing/harness/processes.ts'
@@ -22,14 +21,6 @@ export function createTempDir(t: TestContext): string {
   const path = mkdtempSync(join(tmpdir(), 'skep-process-'))
   t.after(() => rmSync(path, { recursive: true, force: true }))
   return path
-}
-
-/** Returns the path of an uncompressed copy of a backup of release 0.5.0 (old-release.slow.test.ts). */
-export function unpackBackup(t: TestContext, kind: string): string {
-  const file = join(createTempDir(t), 'backup.skep')
-  const packed = readFileSync(join(import.meta.dirname, 'testdata', `0.5.0-${kind}.skep.zst`))
-  writeFileSync(file, zstdDecompressSync(packed))
-  return file
 }
 
 export const announcePath = (port: number, more = '', hash = INFO_HASH_HEX): string =>

@@ -15,7 +15,7 @@ import { restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
 import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
 import { KIND_PUT_PEER } from '../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'
-import { createTempDir, ctl as runCtl, startServingTracker, unpackBackup } from './process.case.ts'
+import { createTempDir, ctl as runCtl, startServingTracker } from './process.case.ts'
 import { TestDeployment, testOnOneAndThreeShards } from './shard-counts.case.ts'
 
 /** Returns a table of 256 MiB with this number of torrents, each with one peer. */
@@ -111,18 +111,6 @@ testOnOneAndThreeShards(
         await assert.rejects(callRestore(d, 200, { ownSlotsOnly: true }), /may have only some shards/)
         await assert.rejects(callRestore(d, 200, { coverage }), /has torrents of other shards/)
       }),
-
-    async 'takes the scheduled backups of 0.5.0 for all shards only after a merge'(d, t) {
-      const [shard0, shard1] = [unpackBackup(t, 'shard0'), unpackBackup(t, 'shard1')]
-      await assertChangesNothing(d, async () => {
-        for (const file of d.shardCount === 1 ? [shard1] : [shard0, shard1])
-          assert.match(await d.fails(await d.restoreCommand(file)), /only some shards.*snapshot merge/)
-      })
-      await d.succeeds(`snapshot merge ${d.folder}/old ${shard0} ${shard1}`)
-      await d.succeeds(`snapshot merge ${d.folder}/single ${unpackBackup(t, 'scheduled')}`)
-      for (const file of [`${d.folder}/old`, `${d.folder}/single`, unpackBackup(t, 'sharded')])
-        assert.match(await restore(d, file), /has 8 torrents/)
-    },
 
     async 'accepts a backup that nearly fills every shard, and an empty one'(d) {
       const torrents = d.shardCount === 1 ? 56_600 : 60_000

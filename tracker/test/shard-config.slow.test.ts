@@ -14,7 +14,7 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { announcePath, ctl, httpGet, startServingTracker } from './process.case.ts'
 
 const WAIT_MS = 60_000
-/** More than fit into one request, one log entry, or the lists of release 0.5.0. */
+/** More than fit into one request or one log entry. */
 const LONG_LIST_LENGTH = Number(process.env.LONG_LIST_LENGTH ?? 400_000)
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-shard-config-'))

@@ -50,7 +50,7 @@ test('a passkey has a stable encoding that depends on key generation, record num
   assert.equal(all.size, 6)
 })
 
-test('the secret of a client key depends on the salt, and without one is that of release 0.5.0', () => {
+test('the secret of a client key depends on the salt, and an unsalted secret stays the same', () => {
   const { signingKey } = PASSKEY_FIELDS
   assert.deepEqual(CLIENT_KEY.secret, hmac(signingKey, Buffer.from('skep key\x00\x01\x00\x05')))
   assert.notDeepEqual(CLIENT_KEY.secret, deriveClientKeySecret(signingKey, { number: 65_541, salt: 1 }))

@@ -37,7 +37,6 @@ import { resizeTable } from '../../swarm/machine/merge.ts'
 import { TableWriter } from '../../swarm/peers/table.ts'
 import { type RestoreDifference, restoreDifference } from '../../swarm/snapshot/difference.ts'
 import { accountChunksOf, restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
-import { CTRL_HASH_KEY_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { randomHashKey, shardOfBackup } from './shard-backup.ts'
 import { atShard, findShardLeaders, hasOtherShards } from './shard-leaders.ts'
@@ -170,16 +169,9 @@ async function sendToEachShard(targets: readonly RestoreTarget[], upload: Upload
 /** Loads a backup's table. A backup omits the hash key, so lookups need a table rehashed with a known one. */
 async function loadBackupTable(file: string, header: BackupHeader) {
   const table = await loadTableFromChunks(snapshotChunksInBackup(readFileAsStream(file)))
-  const next = rehashTable(table, randomHashKey())
-  if (describeMissingShards(header) !== null || shardOfBackup(header) !== 0)
-    return { next, coverage: BackupCoverage.PARTIAL }
-  // A scheduled backup of 0.5.0 has a single shard. In contrast, a merged file has a hash key, and a file
-  // that `skep ctl` 0.5.0 saved has the cluster version 1.
-  const isUnknown =
-    header.isRelease05 &&
-    table.controlWords[CTRL_HASH_KEY_OFFSET] === 0 &&
-    (header.bootstrapRecord as { clusterVersion: number }).clusterVersion !== 1
-  return { next, coverage: isUnknown ? BackupCoverage.UNSPECIFIED : BackupCoverage.COMPLETE }
+  const isPartial = describeMissingShards(header) !== null || shardOfBackup(header) !== 0
+  const coverage = isPartial ? BackupCoverage.PARTIAL : BackupCoverage.COMPLETE
+  return { next: rehashTable(table, randomHashKey()), coverage }
 }
 
 async function* restoreRequestsOf(

@@ -19,16 +19,11 @@ export function checkLogFormat(dir: string): boolean {
   if (!existsSync(path)) return false
   const found = readFileSync(path, 'utf8')
   if (found === FORMAT_FILE_CONTENTS) return true
-  const isOfOldRelease = found.startsWith('skep log 1 ')
-  if (!isOfOldRelease && found !== formatFileOf(found.slice(0, found.lastIndexOf(' '))))
+  // Format 1 has no checksum.
+  if (!found.startsWith('skep log 1 ') && found !== formatFileOf(found.slice(0, found.lastIndexOf(' '))))
     throw new LogDamaged(`${dir}, file FORMAT`, 'the checksum of the FORMAT file does not match')
   throw new LogFormatUnsupported(
-    isOfOldRelease
-      ? `${dir} was written by Skep 0.5.0 or older, and this release cannot read it. Nothing was changed. ` +
-          'To keep the data, start 0.5.0 on it and run `skep ctl snapshot save FILE --with-credentials`. Then ' +
-          'run `skep ctl snapshot restore FILE` with this release and an empty --data-dir. To start without ' +
-          'the data, choose another --data-dir. See docs/operations/upgrades.md.'
-      : `${dir} has the log format "${found.trim()}", but this version reads "${FORMAT_FILE_CONTENTS.trim()}". ` +
-          'Run the version that wrote it.',
+    `${dir} has the log format "${found.trim()}", but this version reads "${FORMAT_FILE_CONTENTS.trim()}". ` +
+      'Nothing was changed. Run the version that wrote it, or choose another --data-dir; see docs/operations/upgrades.md.',
   )
 }

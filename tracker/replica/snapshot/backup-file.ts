@@ -17,8 +17,6 @@ import { encodeIdentity, type Identity } from '../membership/bootstrap/decide.ts
 
 const BACKUP_FILE_MAGIC = Buffer.from('SKEPSNAP')
 const BACKUP_FORMAT_VERSION = 2
-/** The format of release 0.5.0. It differs only in key names, and a restore rehashes its table anyway. */
-const RELEASE_0_5_FORMAT_VERSION = 1
 const SHA256_DIGEST_BYTES = 32
 const MAX_HEADER_BYTES = 1024 * 1024
 const FSYNC_INTERVAL_BYTES = 4 * 1024 * 1024
@@ -37,8 +35,6 @@ export type BackupHeader = {
   /** With shards only: the cluster ID of shard 0, and the shards whose torrents the file lacks. */
   readonly deploymentId?: string
   readonly missingShards?: readonly number[]
-  /** True for a file of release 0.5.0, which does not record whether there were other shards. */
-  readonly isRelease05?: boolean
 }
 
 /** Returns a message if the backup lacks the torrents of some shards, or else null. */
@@ -183,16 +179,17 @@ async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<
   if (!head.subarray(0, BACKUP_FILE_MAGIC.length).equals(BACKUP_FILE_MAGIC))
     throw new BackupDamaged('the file does not start with the backup signature')
   const version = head.readUInt32LE(BACKUP_FILE_MAGIC.length)
-  if (version !== BACKUP_FORMAT_VERSION && version !== RELEASE_0_5_FORMAT_VERSION)
+  if (version !== BACKUP_FORMAT_VERSION)
     throw new BackupDamaged(
       `the file has format version ${version}, but this release reads version ${BACKUP_FORMAT_VERSION}`,
+      'restore it with a release that reads it; see docs/operations/upgrades.md',
     )
   const length = head.readUInt32LE(BACKUP_FILE_MAGIC.length + 4)
   if (length > MAX_HEADER_BYTES)
     throw new BackupDamaged(
       `the header length of ${length} bytes exceeds the maximum of ${MAX_HEADER_BYTES} bytes`,
     )
-  const header = parseHeader(await takeHashed(length, 'its header'), version)
+  const header = parseHeader(await takeHashed(length, 'its header'))
   yield header
   for (let chunk = 0; ; chunk++) {
     const bytes = (await takeHashed(4, `chunk ${chunk}`)).readUInt32LE()
@@ -207,11 +204,10 @@ async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<
     throw new BackupDamaged('the file has extra data after its checksum')
 }
 
-const parseHeader = (bytes: Buffer, version: number): BackupHeader => {
+const parseHeader = (bytes: Buffer): BackupHeader => {
   let header: BackupHeader
   try {
-    const stored = JSON.parse(bytes.toString())
-    header = version === RELEASE_0_5_FORMAT_VERSION ? convertOldHeader(stored) : { ...stored }
+    header = { ...JSON.parse(bytes.toString()) }
   } catch {
     throw new BackupDamaged('the header is malformed')
   }
@@ -219,21 +215,7 @@ const parseHeader = (bytes: Buffer, version: number): BackupHeader => {
   const hasNumbers = [index, term, header.bytes].every((n) => Number.isSafeInteger(n) && n >= 0)
   if (typeof clusterId !== 'string' || !hasNumbers || index === 0)
     throw new BackupDamaged('the header is malformed')
-  if (typeof header.hasCredentials !== 'boolean')
-    throw new BackupDamaged(
-      'the file is from a release before 0.5.0',
-      'restore it with Skep 0.5.0, and save a new backup there',
-    )
   return header
-}
-
-/** Converts the header of a backup from release 0.5.0. */
-const convertOldHeader = ({
-  birth,
-  ...header
-}: BackupHeader & { birth: Record<string, unknown> }): BackupHeader => {
-  const { level, hashSeed: _hashSeed, ...record } = birth
-  return { ...header, isRelease05: true, bootstrapRecord: { ...record, clusterVersion: level } }
 }
 
 export type RestoreOptions = {

@@ -206,13 +206,13 @@ test('dialing a port that does not speak TLS reports an error', () =>
     assert.match(a!.peerStatusOf(2)!.lastError, /does not use TLS/)
   }))
 
-test('a replica of release 0.5.0 is rejected, and the warning names its release', () =>
+test('rejects a replica with frame format 1, and says that its release is too old', () =>
   withMembers([{}], async (a) => {
     const old = await openRawConnection(a!.address.port)
     // Byte 7 of the header is the format version.
     old.write(new Uint8Array(64).with(4, HELLO_FRAME).with(7, 1))
     assert.equal(await old.nextFrameKind(), 'closed')
-    assert.match(a!.transport.rejectedConnections[0]!.message, /runs Skep 0\.5\.0 or older/)
+    assert.match(a!.transport.rejectedConnections[0]!.message, /runs a release before 0\.6\.0.*upgrades\.md/)
   }))
 
 const encodeTestHello = (change: Partial<Hello> = {}): Uint8Array =>

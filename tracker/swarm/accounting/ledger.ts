@@ -16,7 +16,7 @@
 //   1. The number of sessions, by a hash of the passkey number.
 //   2. Two Bloom filters of the clients whose unfinished session was dropped. When one is full, the other is
 //      cleared and takes over, so that false positives stay rare.
-//   3. Unused. Backups of release 0.5.0 have this layout.
+//   3. Unused, but part of the layout in snapshots.
 // The next word counts the clients that were added to the Bloom filters, modulo the capacity of both. The
 // last one is 1 if any client was added.
 

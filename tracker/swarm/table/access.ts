@@ -25,8 +25,6 @@ const SEQLOCK_OFFSET = CTRL_ACCESS_LISTS_OFFSET
 export const ACTIVE_LISTS_MASK_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 1
 const ENTRY_COUNTS_BASE_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 1
 export const REVISIONS_BASE_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 3
-/** This word is 0, except in a backup of release 0.5.0 whose lists have entries. */
-const OLD_USED_SLOT_COUNT_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 6
 export const ACCESS_HIGH_WATER_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 7
 const FREE_LIST_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 8
 
@@ -176,8 +174,6 @@ export function clearAccessIndex(store: Store): void {
 
 /** Adds all records to the empty index. Call it after the records and the hash key were loaded in bulk. */
 export function buildAccessIndex(store: Store): void {
-  const c = store.controlWords
-  if (c[OLD_USED_SLOT_COUNT_OFFSET] !== 0) c[ACCESS_HIGH_WATER_OFFSET] = layout.OLD_ACCESS_RECORD_COUNT
   for (const record of listedRecords(store, BOTH_LISTS)) addToChain(store, record)
 }
 

@@ -3,7 +3,7 @@
 // (docs/decisions/0009-cluster-versions.md). Members that run different releases therefore build identical
 // tables from the same log.
 //
-// Version 7 is the only one so far. Releases up to 0.5.0 used 1 to 6, and only their backups are still read.
+// Version 7 is the only one so far.
 // To change a rule, raise the maximum and apply the new rule only if `store.clusterVersion` has reached it.
 
 /** The highest cluster version that this release supports. */

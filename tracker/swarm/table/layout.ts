@@ -294,10 +294,7 @@ export type TableLimits = {
   readonly directoryWords: number
   /** Maximum number of entries in both access lists together. */
   readonly access: number
-  /**
-   * Number of 64-byte blocks for published torrent metadata. A backup of release 0.5.0 may lack it; see
-   * `publicationBlockCapacity`.
-   */
+  /** Number of 64-byte blocks for published torrent metadata. Read it with `publicationBlockCapacity`. */
   readonly publications?: number
   /** If true, stores peer_id, key and transfer totals for each peer, which takes 48 more bytes. */
   readonly details: boolean
@@ -362,7 +359,7 @@ export const CREDENTIAL_INDEX_BUCKETS = 1 << 21
 export const CREDENTIAL_INDEX_WORDS = CREDENTIAL_INDEX_BUCKETS + MAX_CREDENTIALS
 export const CREDENTIAL_WORDS = 32
 export const ACCOUNT_WORDS = 16
-/** Unused words before the first account. Backups of release 0.5.0 have this layout. */
+/** Unused words before the first account. They are part of the layout in snapshots. */
 const RESERVED_ACCOUNT_WORDS = 16_384
 /** Maximum number of denied networks. */
 export const MAX_DENIED_NETWORKS = 16_384
@@ -382,8 +379,6 @@ const indexLog2SizeFor = (torrents: number): number => {
 }
 
 export const ACCESS_RECORD_WORDS = 6
-/** A backup of release 0.5.0 has its access list entries anywhere in this many records. */
-export const OLD_ACCESS_RECORD_COUNT = 262_144
 
 /** Fractions of the memory for torrents, IPv4 peers, IPv6 peers and publications. */
 const MEMORY_FRACTIONS_BY_TABLE_PART = [0.27, 0.43, 0.15, 0.05] as const
@@ -499,7 +494,6 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
   const shared = (bytes: number) => new SharedArrayBuffer(Math.ceil(bytes / 65536) * 65536)
   const units4 = limits.pages4 * UNITS_PER_PAGE
   const units6 = limits.pages6 * UNITS_PER_PAGE
-  const accessRecords = Math.max(limits.access, OLD_ACCESS_RECORD_COUNT)
   return {
     limits,
     hasStrongMemoryOrder,
@@ -508,7 +502,7 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
     torrentRecords: shared(limits.torrents * TORRENT_RECORD_WORDS * 4),
     extensionRecords: shared(limits.extensions * TORRENT_RECORD_WORDS * 4),
     hashDirectories: shared(limits.directoryWords * 4),
-    accessRecords: shared(accessRecords * ACCESS_RECORD_WORDS * 4),
+    accessRecords: shared(limits.access * ACCESS_RECORD_WORDS * 4),
     ipv4Peers: shared(units4 * IPV4_IPV6_TAG_UNIT_BYTES[0]),
     ipv4PageMetadata: shared(limits.pages4 * PAGE_METADATA_WORDS * 4),
     ipv4PeerDetails: shared(limits.details ? units4 * PEER_DETAIL_BYTES : 0),
@@ -528,7 +522,7 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
     transferFeed: shared(transferFeedCapacity(limits) * TRANSFER_FEED_RECORD_WORDS * 4),
     countsBeforeWrite: shared(3 * 4),
     credentialIndex: shared(2 * CREDENTIAL_INDEX_WORDS * 4),
-    accessIndex: shared((limits.access + accessRecords) * 4),
+    accessIndex: shared(limits.access * 2 * 4),
     slotRequests: shared(REQUEST_SAMPLES * 8 * 4),
   }
 }

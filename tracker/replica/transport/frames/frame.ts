@@ -27,7 +27,7 @@ export const MAX_BODY_BYTES = MAX_FRAME_BYTES - HEADER_BYTES
 const FRAME_FORMAT_VERSION = 2
 /** The error for a frame of format version 1. */
 export const OLD_RELEASE_ERROR =
-  'the sender runs Skep 0.5.0 or older, which cannot connect to this release; see docs/operations/upgrades.md'
+  'the sender runs a release before 0.6.0, which cannot connect to this one; see docs/operations/upgrades.md'
 
 /** Frame kind whose body is an encoded raftpb.Message. */
 export const RAFT_MESSAGE_FRAME = 1
