@@ -24,8 +24,8 @@ import * as bodies from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
 import { createTempDir, ctl, spawnSkep } from '../process.case.ts'
 import { Deployment } from './deployment.case.ts'
-import { findUnmatched, readFrames, readMessages } from './messages.case.ts'
-import { replayLog } from './replay.case.ts'
+import { findUnmatched, parseHeader, readFrames, readMessages } from './messages.case.ts'
+import { readEntryTypes, replayLog } from './replay.case.ts'
 import { announce, type Observed, observe, runCluster, runSingle, type Secrets } from './scenario.case.ts'
 
 const UNSALTED_PASSKEY = 'AAEAAJrdwzRXiThcqk1UtE4VbgI'
@@ -39,6 +39,8 @@ const TIMING_DEPENDENT = [
  * if 0.6.0 ignores it and this tree works without it, and check that with `npm run e2e -- upgrade --from`.
  */
 const COMPATIBLE_ADDITIONS: readonly string[] = []
+/** The first word of the log entries that 0.6.0 applies: the kind, and the format version 1. */
+const ENTRY_TYPES = new Set([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15].map((kind) => kind | (1 << 8)))
 
 type Expected = {
   readonly secrets: Record<'single' | 'cluster', Secrets[]>
@@ -83,6 +85,8 @@ test("a cluster's data directories open, and its replicas send the same messages
     await using d = await Deployment.open(folder)
     assert.deepEqual(await runCluster(d, secrets.cluster), observed.cluster)
   }
+  for (const name of ['r0', 's1'])
+    assert.deepEqual((await readEntryTypes(join(folder, name))).difference(ENTRY_TYPES), new Set())
   const recorded = readMessages(join(folder, 'sent-by-release'))
   const sent = readMessages(join(folder, 'sent'))
   const isCertain = (item: string): boolean => !TIMING_DEPENDENT.some((pattern) => pattern.test(item))
@@ -127,6 +131,7 @@ test('decodes the frames that 0.6.0 sent, and encodes the same headers', (t) => 
         null,
         `frame kind ${frame.kind}: ${bytes.subarray(64)}`,
       )
+      assert.partialDeepStrictEqual(frame, parseHeader(bytes))
       // The lease age is rounded up, so the half microsecond prevents a floating-point error from adding one.
       const stamp = { ...frame, leaseAgeMs: frame.leaseAgeMs - 0.0005 }
       frames.writeHeader(bodies.dataViewOf(header), 0, frame, stamp, frame.body.length)
