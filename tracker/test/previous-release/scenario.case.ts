@@ -163,6 +163,12 @@ export async function observe(d: Deployment, name: ReplicaName, rounds: readonly
   for (const [round, { issued, imported, revoked, token }] of rounds.entries()) {
     const seeder = { port: 7001, passkey: issued, up }
     const first = torrentsOf(round)[0]!
+    // A front end loads the denied networks periodically. This probe changes nothing either way.
+    await until('the network is denied', WAIT_MS, async () =>
+      /network/.test(
+        await announce(d, name, first, { port: 7001, passkey: revoked, from: `9.9.${round}.9` }),
+      ),
+    )
     const probes: Record<string, [string, Announce]> = {
       imported: [first, { port: 7002, passkey: imported, left: 5 }],
       revoked: [first, { ...seeder, passkey: revoked }],
