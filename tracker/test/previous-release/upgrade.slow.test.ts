@@ -103,7 +103,7 @@ test("a cluster's data directories open, and its replicas send the same messages
 const DECODERS: Record<number, (body: Uint8Array) => unknown> = {
   [frames.RAFT_MESSAGE_FRAME]: messageInfo,
   [frames.BATCH_FRAME]: bodies.decodeBatch,
-  [frames.BATCH_VERDICT_FRAME]: bodies.decodeBatchVerdict,
+  [frames.BATCH_REJECT_FRAME]: bodies.decodeBatchRejection,
   [frames.STREAM_BEGIN_FRAME]: (body) => {
     const header = decodeStreamHeader(bodies.decodeStreamBegin(body)!.streamMetadata)
     return typeof header === 'string' ? null : header

@@ -259,6 +259,10 @@ test('writeHeader throws RangeError for out-of-range values', () => {
   assert.equal(bodyLengthOrHeaderError(view, 0, MAX_FRAME_BYTES), MAX_FRAME_BYTES - HEADER_BYTES)
 })
 
+test('a batch rejection has the bytes that release 0.6.0 sends', () => {
+  assert.equal(encodeBatchHeader(7, 5, true).toHex(), '070000000500000000000100')
+})
+
 test('frame bodies round-trip', () => {
   fc.assert(
     fc.property(arbitraryUint32, arbitraryUint48, fc.uint8Array(), fc.string(), (a, n, bytes, text) => {
