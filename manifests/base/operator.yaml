@@ -64,13 +64,13 @@ rules:
       - get
       - list
       - watch
-      - patch
   - apiGroups:
       - skep.dev
     resources:
       - trackerclusters
     verbs:
       - create
+      - patch
   - apiGroups:
       - skep.dev
     resources:

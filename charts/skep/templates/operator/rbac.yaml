@@ -3,14 +3,14 @@ The operator's permissions. docs/kubernetes/rbac.md explains each rule. With ope
 Roles in the watched namespaces only.
 */ -}}
 {{- define "skep.rules" -}}
-# Read Skep's custom resources, and update their finalizers and annotations.
+# Read Skep's custom resources.
 - apiGroups: [skep.dev]
   resources: [trackerclusters, torrentpolicies, trackerbackups, torrents]
-  verbs: [get, list, watch, patch]
-# Each shard other than 0 is a TrackerCluster that the operator creates.
+  verbs: [get, list, watch]
+# Update finalizers and annotations. Each shard other than 0 is a TrackerCluster that the operator creates.
 - apiGroups: [skep.dev]
   resources: [trackerclusters]
-  verbs: [create]
+  verbs: [create, patch]
 # Write the status. This grants no access to the spec.
 - apiGroups: [skep.dev]
   resources: [trackerclusters/status, torrentpolicies/status, trackerbackups/status, torrents/status]
