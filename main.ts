@@ -4,7 +4,6 @@ import { readFileSync } from 'node:fs'
 import { type Command, newCommand, rewriteHelpCommand, UsageError } from './lib/runtime/command.ts'
 import { reportError } from './lib/runtime/errors.ts'
 import { exitCodesText, OK, USAGE } from './lib/runtime/exit-codes.ts'
-import { avoidLoadingUndici } from './lib/runtime/http/without-undici.ts'
 import { flushOutput, ignoreOutputErrors } from './lib/runtime/process-setup.ts'
 import { catchSignals } from './lib/runtime/signals.ts'
 
@@ -184,8 +183,6 @@ export async function main(): Promise<never> {
   const [first, second = '-'] = args
   // `skep agent <subcommand>` is a client of a running agent, not a server.
   const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))
-  // The operator's Kubernetes client needs undici.
-  if (first !== 'operator') avoidLoadingUndici()
   if (serves) ignoreOutputErrors()
   if (serves && ['start', 'tracker', 'agent'].includes(first!)) catchSignals()
   const code = await run(args).catch((error) => reportError(error, commandNameFor(args, error)))

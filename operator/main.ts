@@ -301,5 +301,4 @@ const serveMetricsAndProbes = ({ config, api, guard, metrics }: Operator): Promi
       return unsynced.length === 0 ? '' : `waiting for caches to sync: ${unsynced.join(', ')}`
     },
     metrics: () => metrics.registry.metrics(),
-    metricsType: metrics.registry.contentType,
   })

@@ -1,7 +1,6 @@
-// The operator's Prometheus metrics, and its only use of prom-client. To bound cardinality, labels never hold
-// pod names or messages.
+// The operator's Prometheus metrics. To bound cardinality, labels never hold pod names or messages.
 
-import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
+import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from '@prometheus-io/client'
 import type { ReconcilePlan } from './api/steps.ts'
 import { CONDITION_TYPES, type Condition } from './api/types.ts'
 import type { WorkQueue } from './kube/queue.ts'

@@ -1,7 +1,8 @@
 // Bundles main.ts and everything that it imports into a few JavaScript files, for
-// lib/runtime/startup/bundle-cache.ts. Names are kept, so that stack traces stay readable. The script in `new
-// Worker(new URL(...))` is bundled too. Elsewhere, `import.meta.url` and `import.meta.dirname` still refer to
-// the source file. release/bundle.ts extends this to a bundle that needs no sources.
+// lib/runtime/startup/bundle-cache.ts. Names are kept, and each file has a source map for
+// lib/runtime/stack-traces.ts. The script in `new Worker(new URL(...))` is bundled too. Elsewhere,
+// `import.meta.url` and `import.meta.dirname` still refer to the source file. release/bundle.ts extends this
+// to a bundle that needs no sources.
 //
 // Usage: node bundle.ts ROOT OUTPUT_FOLDER. Prints the stamps of the inputs as JSON.
 
@@ -20,15 +21,29 @@ const OTHER_INPUTS = ['tools/bundle.ts', 'package-lock.json', 'node_modules/.pac
 const BUILTIN_IMPORT_PATTERN = /^import (?:\* as )?(\{.*\}|[\w$]+) from ("node:[\w/]+");$/gm
 
 /**
+ * Returns a plugin's result for code that was rewritten within its lines, so that the lines of the source map
+ * remain correct. Throws if a line was added or removed.
+ */
+export function withSameLines(original: string, code: string): { code: string; map: null } {
+  if (code.split('\n').length !== original.split('\n').length)
+    throw new Error('cannot bundle: a rewrite changed the number of lines, which would break the source map')
+  return { code, map: null }
+}
+
+/**
  * Replaces the imports of built-in modules with `process.getBuiltinModule`. An `import` reads every export of
  * the module, and some are getters that load further modules, such as all streams for `node:fs`.
  */
 const directBuiltins: Plugin = {
   name: 'direct-builtins',
   renderChunk: (code) =>
-    code.replace(
-      BUILTIN_IMPORT_PATTERN,
-      (_, names: string, id) => `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${id});`,
+    withSameLines(
+      code,
+      code.replace(
+        BUILTIN_IMPORT_PATTERN,
+        (_, names: string, id) =>
+          `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${id});`,
+      ),
     ),
 }
 
@@ -38,6 +53,8 @@ export const OUTPUT_OPTIONS: OutputOptions = {
   chunkFileNames: '_[name].mjs',
   // V8 keeps the source text in memory, at two bytes per character unless it is all Latin-1.
   comments: false,
+  sourcemap: true,
+  sourcemapExcludeSources: true,
   plugins: [directBuiltins],
   minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
 }
@@ -60,12 +77,13 @@ export const sourceLocations = (output: string): Plugin => ({
         const id = join(dirname(path), script)
         return `new URL(import.meta.ROLLUP_FILE_URL_${this.emitFile({ type: 'chunk', id })})`
       })
-      return withWorkers.replace(/import\.meta\.(url|dirname|filename|main)\b/g, (_, property) => {
+      const rewritten = withWorkers.replace(/import\.meta\.(url|dirname|filename|main)\b/g, (_, property) => {
         if (property === 'main') return 'false'
         if (property === 'url') return `(${urlExpression(output, path)}.href)`
         const file = `process.getBuiltinModule('node:url').fileURLToPath(${urlExpression(output, path)})`
         return property === 'filename' ? file : `process.getBuiltinModule('node:path').dirname(${file})`
       })
+      return withSameLines(code, rewritten)
     },
   },
 })

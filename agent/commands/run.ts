@@ -19,7 +19,6 @@ import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { addFlags, resolveConfig } from '@skep/runtime/options/flags.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { catchSignals, ForcedExitError } from '@skep/runtime/signals.ts'
-import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { SUBCOMMANDS } from '../commands/commands.ts'
 import { formatPairingInstructions } from '../commands/pair.ts'
@@ -77,7 +76,6 @@ export async function runAgent(args: string[]): Promise<number> {
     })
     registerInstance(agentInstanceOf(config.dataDir, endpoints.control), log)
     log.info({ ...endpoints, pid: process.pid }, 'ready')
-    collectGarbageAfterStartup()
     setInterval(bindMallocTrim(), TRIM_INTERVAL_MS).unref()
     // Build the pairing instructions for the IPC message that tells `skep start` that the agent is ready.
     const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)

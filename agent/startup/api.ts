@@ -7,6 +7,7 @@ import type { Logger } from '@skep/runtime/log.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import { type ProbeHandlers, startProbeServer } from '@skep/runtime/probe-server.ts'
+import { METRICS_CONTENT_TYPE, renderMetrics } from '@skep/runtime/prometheus.ts'
 import { openCertificate, type WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
 import { enableTls } from '@skep/runtime/tls/server-tls.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
@@ -19,7 +20,7 @@ import { QbittorrentApi } from '../api/qbittorrent/server.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { StartupContext } from './agent.ts'
 import { loadPairedDevices } from './devices.ts'
-import { createAgentMetrics, type MetricSources } from './metrics.ts'
+import { AGENT_METRICS, type MetricSources } from './metrics.ts'
 import type { AgentConfig } from './options.ts'
 import { listenWithPortFallback } from './ports.ts'
 import { openPushNotifier } from './push.ts'
@@ -125,12 +126,10 @@ function startSpeedHistory({ shutdownCleanups }: StartupContext, { agent }: Metr
 }
 
 function probeHandlersOf(sources: MetricSources): ProbeHandlers {
-  const metrics = createAgentMetrics(sources)
   return {
     live: () => '',
     ready: () => '',
-    metricsType: metrics.contentType,
-    metrics: () => metrics.metrics(),
+    metrics: () => renderMetrics(AGENT_METRICS, sources),
   }
 }
 
@@ -157,8 +156,8 @@ async function loadTlsCertificate(
 
 async function respondToProbeOrMetrics(
   path: string,
-  { metrics, metricsType }: ProbeHandlers,
+  { metrics }: ProbeHandlers,
 ): Promise<ControlHttpResponse | null> {
-  if (path === '/metrics') return { code: 200, text: await metrics(), type: metricsType }
+  if (path === '/metrics') return { code: 200, text: await metrics(), type: METRICS_CONTENT_TYPE }
   return path === '/livez' || path === '/readyz' ? { code: 200, text: 'ok\n' } : null
 }

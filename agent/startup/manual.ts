@@ -3,12 +3,11 @@
 
 import { writeFileSync } from 'node:fs'
 import { renderOptionTables } from '@skep/runtime/options/manual.ts'
-import { createAgentMetrics } from '../startup/metrics.ts'
+import { AGENT_METRICS } from '../startup/metrics.ts'
 import { AGENT_OPTION_TABLE } from './options.ts'
 
 /** Returns the full text of docs/agent-options.md. */
-export async function renderOptionsDocument(): Promise<string> {
-  const metrics = await createAgentMetrics().getMetricsAsJSON()
+export function renderOptionsDocument(): string {
   const lines = [
     '# Agent options and metrics',
     '',
@@ -29,10 +28,10 @@ export async function renderOptionsDocument(): Promise<string> {
   ]
   const metricLines = [
     ...['', '## Metrics', '', '| metric | kind | meaning |', '| --- | --- | --- |'],
-    ...metrics.map(({ name, type, help }) => `| \`${name}\` | ${type} | ${help} |`),
+    ...AGENT_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`),
   ]
   return `${[...lines, ...renderOptionTables(AGENT_OPTION_TABLE), ...metricLines].join('\n')}\n`
 }
 
 if (import.meta.main)
-  writeFileSync(new URL('../../docs/agent-options.md', import.meta.url), await renderOptionsDocument())
+  writeFileSync(new URL('../../docs/agent-options.md', import.meta.url), renderOptionsDocument())

@@ -1,8 +1,7 @@
 // The agent's Prometheus metrics, which are also listed in docs/agent-options.md. Label values never come
 // from torrents or peers.
 
-import { addProcessMetrics } from '@skep/runtime/process-metrics.ts'
-import { Counter, Gauge, Registry } from '@skep/runtime/prometheus.ts'
+import { type Metric, PROCESS_METRICS } from '@skep/runtime/prometheus.ts'
 import type { TorrentState } from '@skep/wire/agent/control.ts'
 import { REACHABILITY_STATES } from '@skep/wire/agent/reachability.ts'
 import type { SessionContext } from '../session/context.ts'
@@ -27,7 +26,7 @@ export type MetricSources = SessionContext & {
 
 type Counts = Record<string, number>
 /** With a `label`, `read` returns a number for each value of that label. */
-type Metric = { help: string; label?: string; read(sources: MetricSources): number | Counts }
+type Definition = { help: string; label?: string; read(sources: MetricSources): number | Counts }
 
 /** The DHT's counters for rejected input, each with the value of its `reason` label. */
 const DHT_REJECT_COUNTER_LABELS = [
@@ -40,7 +39,7 @@ const DHT_REJECT_COUNTER_LABELS = [
 ] as const
 
 /** The metrics by name. Those that end in `_total` are counters, and the others are gauges. */
-const METRICS: Record<string, Metric> = {
+const DEFINITIONS: Record<string, Definition> = {
   skep_agent_torrents: {
     help: 'Torrents by state',
     label: 'state',
@@ -125,30 +124,18 @@ const METRICS: Record<string, Metric> = {
   },
 }
 
-/** Returns the metrics registry. Values are collected at scrape time. Without `sources`, there are none. */
-export function createAgentMetrics(sources?: MetricSources): Registry {
-  const registry = new Registry()
-  for (const [name, { help, label, read }] of Object.entries(METRICS)) {
-    const options = {
+export const AGENT_METRICS: readonly Metric<MetricSources>[] = [
+  ...Object.entries(DEFINITIONS).map(
+    ([name, { help, label, read }]): Metric<MetricSources> => ({
       name,
+      kind: name.endsWith('_total') ? 'counter' : 'gauge',
       help,
       labelNames: label ? [label] : [],
-      registers: [registry],
-      collect(this: Counter | Gauge) {
-        const record = (labels: Record<string, string>, value: number) =>
-          this instanceof Gauge ? this.set(labels, value) : this.inc(labels, value)
-        const values = sources ? read(sources) : {}
-        this.reset()
-        if (typeof values === 'number') record({}, values)
-        else for (const [key, value] of Object.entries(values)) record({ [label!]: key }, value)
-      },
-    }
-    if (name.endsWith('_total')) new Counter(options)
-    else new Gauge(options)
-  }
-  addProcessMetrics(registry)
-  return registry
-}
+      read,
+    }),
+  ),
+  ...PROCESS_METRICS,
+]
 
 /** Returns how often each of the states occurs in `values`. */
 function countEach(states: readonly string[], values: readonly string[]): Counts {

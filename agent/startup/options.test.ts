@@ -7,10 +7,10 @@ import { mergeLayers } from '@skep/runtime/options/layers.ts'
 import { renderOptionsDocument } from './manual.ts'
 import { AGENT_OPTION_TABLE } from './options.ts'
 
-test('docs/agent-options.md matches the option table (npm run generate -- docs)', async () => {
+test('docs/agent-options.md matches the option table (npm run generate -- docs)', () => {
   assert.equal(
     readFileSync(new URL('../../docs/agent-options.md', import.meta.url), 'utf8'),
-    await renderOptionsDocument(),
+    renderOptionsDocument(),
   )
 })
 

@@ -3,6 +3,7 @@
 
 import { type Command, CommanderError, ExitError } from './command.ts'
 import { INTERNAL, OK, USAGE } from './exit-codes.ts'
+import { withSourceLocations } from './stack-traces.ts'
 
 type WriteText = (text: string) => void
 const writeToStderr: WriteText = (text) => void process.stderr.write(text)
@@ -26,7 +27,10 @@ export function reportError(error: unknown, commandName: string, write = writeTo
     printErrorLines(`${formatUsageError(error as Error)}; see ${commandName} --help`, write)
     return USAGE
   }
-  printErrorLines(error instanceof Error ? (error.stack ?? error.message) : String(error), write)
+  printErrorLines(
+    error instanceof Error ? (withSourceLocations(error).stack ?? error.message) : String(error),
+    write,
+  )
   return INTERNAL
 }
 

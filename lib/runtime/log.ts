@@ -4,6 +4,7 @@
 // biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { type Logger, pino, stdSerializers } from 'pino'
 import { STANDARD_OUTPUT } from './output.ts'
+import { withSourceLocations } from './stack-traces.ts'
 
 export type { Logger }
 
@@ -30,7 +31,7 @@ export function openLogger(options: LogOptions, output: LogOutput = STANDARD_OUT
       base: { name: options.name },
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
-      serializers: { err: stdSerializers.errWithCause },
+      serializers: { err: (error) => stdSerializers.errWithCause(withSourceLocations(error)) },
       redact: { paths: SECRET_FIELD_NAMES.flatMap((name) => [name, `*.${name}`]), censor: '[secret]' },
     },
     stream,

@@ -2,6 +2,7 @@
 
 import { createServer, type Server } from 'node:http'
 import { limitUnauthenticatedConnections } from './limits/server-connections.ts'
+import { METRICS_CONTENT_TYPE } from './prometheus.ts'
 
 const MAX_CONNECTIONS = 256
 
@@ -13,7 +14,6 @@ export type ProbeHandlers = {
   live(): string
   ready(): string
   metrics(): Promise<string>
-  readonly metricsType: string
 }
 
 /** Resolves once the server is listening, or rejects if binding fails. */
@@ -31,7 +31,7 @@ export const startProbeServer = (host: string, port: number, handlers: ProbeHand
     else if (path === '/readyz') probe(handlers.ready())
     else if (path === '/metrics')
       handlers.metrics().then(
-        (text) => respond(200, text, handlers.metricsType),
+        (text) => respond(200, text, METRICS_CONTENT_TYPE),
         (error: unknown) => respond(500, `${String(error)}\n`),
       )
     else respond(404, 'not found; the endpoints are /livez, /readyz and /metrics\n')

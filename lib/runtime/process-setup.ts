@@ -3,6 +3,7 @@
 
 import inspector from 'node:inspector'
 import { FAILURE, OK } from './exit-codes.ts'
+import { withSourceLocations } from './stack-traces.ts'
 
 /** New files and directories are accessible only to the process's user. */
 const UMASK = 0o077
@@ -35,6 +36,9 @@ const inspectRequested = [...process.execArgv, process.env.NODE_OPTIONS ?? ''].s
 )
 // A signal that arrived before the listener was installed has already opened it.
 if (!inspectRequested && inspector.url() !== undefined) inspector.close()
+
+// This runs before Node.js prints an uncaught error.
+process.on('uncaughtExceptionMonitor', withSourceLocations)
 
 // An unhandled stream error would crash the process. EPIPE, as with `| head -1`, counts as success for a
 // command.

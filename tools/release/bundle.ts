@@ -4,7 +4,7 @@
 import { createRequire } from 'node:module'
 import { dirname, join, relative } from 'node:path'
 import { type InputOptions, type OutputOptions, type Plugin, rolldown } from 'rolldown'
-import { EXTERNAL_PACKAGES, OUTPUT_OPTIONS, sourceLocations } from '../bundle.ts'
+import { EXTERNAL_PACKAGES, OUTPUT_OPTIONS, sourceLocations, withSameLines } from '../bundle.ts'
 import { type Entry, textEntry } from './archive.ts'
 import { ROOT } from './version.ts'
 
@@ -17,7 +17,7 @@ const ENTRY_POINTS = {
   'compile-cache': join(ROOT, 'lib/runtime/startup/compile-cache.ts'),
 }
 /** Matches a package that is loaded on demand. */
-const LAZY_REQUIRE_PATTERN = /createRequire\(import\.meta\.url\)\(\s*'([^']+)',?\s*\)/g
+const LAZY_REQUIRE_PATTERN = /createRequire\(import\.meta\.url\)\((\s*)'([^']+)'/g
 /** Matches a path that is relative to the module, unless it is the script of a worker. */
 const RELATIVE_PATH_PATTERN =
   /(?<!new Worker\()new URL\('([^']+)', import\.meta\.url\)|join\(import\.meta\.dirname, '([^']+)'\)/g
@@ -54,12 +54,13 @@ const withoutSources = (dataPaths: Set<string>, lazyModules: Map<string, string>
         const dataPath = relative(ROOT, join(dirname(path), url ?? name!))
         if (!UNCOPIED_PATH_PATTERN.test(dataPath)) dataPaths.add(dataPath)
       }
-      return code.replace(LAZY_REQUIRE_PATTERN, (call, specifier: string) => {
+      const rewritten = code.replace(LAZY_REQUIRE_PATTERN, (call, space: string, specifier: string) => {
         if (EXTERNAL_PACKAGES.includes(specifier)) return call
         lazyModules.set(lazyFileNameOf(specifier), createRequire(path).resolve(specifier))
         // The brackets keep `sourceLocations` from replacing the bundle's URL with that of the source file.
-        return `createRequire(import.meta['url'])('./${lazyFileNameOf(specifier)}.cjs')`
+        return `createRequire(import.meta['url'])(${space}'./${lazyFileNameOf(specifier)}.cjs'`
       })
+      return withSameLines(source, rewritten)
     },
   },
 })
@@ -83,7 +84,7 @@ async function generateChunks(input: InputOptions, output: OutputOptions) {
     // By default, an unresolved import is only a warning, and would fail at run time.
     onLog: (level, log, report) => report(log.code === 'UNRESOLVED_IMPORT' ? 'error' : level, log),
   })
-  const generated = await bundle.generate({ ...OUTPUT_OPTIONS, ...output })
+  const generated = await bundle.generate({ ...OUTPUT_OPTIONS, dir: join(ROOT, BUNDLE_DIR), ...output })
   return generated.output.filter((file) => file.type === 'chunk')
 }
 
@@ -102,12 +103,15 @@ export async function buildReleaseBundle(...extraPlugins: Plugin[]): Promise<Rel
   chunks.push(
     ...(await generateChunks(
       { input, plugins: [lazyEntryPoints(lazyModules)] },
-      { format: 'cjs', entryFileNames: '[name].cjs', chunkFileNames: '_[name].cjs' },
+      { format: 'cjs', entryFileNames: '[name].cjs', chunkFileNames: '_[name].cjs', sourcemap: false },
     )),
   )
   const modules = chunks.flatMap(({ moduleIds }) => moduleIds).filter((id) => PACKAGE_DIR_PATTERN.test(id))
   return {
-    files: chunks.map(({ fileName, code }) => textEntry(`${BUNDLE_DIR}/${fileName}`, code)),
+    files: chunks.flatMap(({ fileName, code, map }) => [
+      textEntry(`${BUNDLE_DIR}/${fileName}`, code),
+      ...(map ? [textEntry(`${BUNDLE_DIR}/${fileName}.map`, map.toString())] : []),
+    ]),
     dataPaths: [...dataPaths].sort(),
     libraryExports: chunks.find(({ fileName }) => fileName === 'index.mjs')!.exports,
     modulesByPackage: Map.groupBy(modules.sort(), (id) => PACKAGE_DIR_PATTERN.exec(id)![0]),

@@ -6,8 +6,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { renderOptionTables } from '@skep/runtime/options/manual.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
-import { HELP_TEXT_BY_COUNTER, newSidecarEventCounts } from './counters.ts'
-import { createSidecarMetrics } from './metrics.ts'
+import { HELP_TEXT_BY_COUNTER } from './counters.ts'
+import { SIDECAR_METRICS } from './metrics.ts'
 import { OPTION_TABLE } from './options.ts'
 
 const BEGIN_MARKER = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/docs.test.ts -->\n'
@@ -30,18 +30,11 @@ test('docs/operations/lan-discovery.md lists the current options', () => {
   )
 })
 
-test('docs/reference/metrics.md lists the current sidecar metrics', async () => {
-  const registry = createSidecarMetrics(() => ({
-    eventCounts: newSidecarEventCounts(),
-    ready: true,
-    joinedInterfaceCount: 1,
-    visibleSidecarCount: 0,
-  }))
-  const metrics = await registry.getMetricsAsJSON()
+test('docs/reference/metrics.md lists the current sidecar metrics', () => {
   assertGeneratedDocSection('reference/metrics.md', [
     '| metric | kind | meaning |',
     '| --- | --- | --- |',
-    ...metrics.map(({ name, type, help }) => `| \`${name}\` | ${type} | ${help} |`),
+    ...SIDECAR_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`),
     '',
     '| `event` | meaning |',
     '| --- | --- |',

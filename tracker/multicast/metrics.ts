@@ -1,8 +1,7 @@
 // The sidecar's Prometheus metrics, which docs/reference/metrics.md also lists. Labels never contain values
 // from the network.
 
-import { addProcessMetrics } from '@skep/runtime/process-metrics.ts'
-import { Counter, Gauge, Registry } from '@skep/runtime/prometheus.ts'
+import { type Metric, PROCESS_METRICS } from '@skep/runtime/prometheus.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
 import type { SidecarEventCounts } from './counters.ts'
 
@@ -15,44 +14,32 @@ export type MulticastStats = {
   readonly visibleSidecarCount: number
 }
 
-/** Creates the registry. `stats` is called on each scrape. */
-export function createSidecarMetrics(stats: () => MulticastStats): Registry {
-  const registry = new Registry()
-  const registers = [registry]
-  new Counter({
+export const SIDECAR_METRICS: readonly Metric<MulticastStats>[] = [
+  {
     name: 'skep_multicast_events_total',
+    kind: 'counter',
     help: 'Multicast sidecar events',
     labelNames: ['event'],
-    registers,
-    collect() {
-      this.reset()
-      for (const [name, n] of Object.entries(stats().eventCounts)) this.inc({ event: snakeCase(name) }, n)
-    },
-  })
-  new Gauge({
+    read: ({ eventCounts }) =>
+      Object.fromEntries(Object.entries(eventCounts).map(([name, count]) => [snakeCase(name), count])),
+  },
+  {
     name: 'skep_multicast_ready',
+    kind: 'gauge',
     help: '1 while requests to the group reach the replica',
-    registers,
-    collect() {
-      this.set(Number(stats().ready))
-    },
-  })
-  new Gauge({
+    read: (stats) => Number(stats.ready),
+  },
+  {
     name: 'skep_multicast_links',
+    kind: 'gauge',
     help: 'Interfaces on which the groups are joined',
-    registers,
-    collect() {
-      this.set(stats().joinedInterfaceCount)
-    },
-  })
-  new Gauge({
+    read: (stats) => stats.joinedInterfaceCount,
+  },
+  {
     name: 'skep_multicast_neighbors',
+    kind: 'gauge',
     help: 'Other replicas whose sidecars are visible, across all interfaces',
-    registers,
-    collect() {
-      this.set(stats().visibleSidecarCount)
-    },
-  })
-  addProcessMetrics(registry)
-  return registry
-}
+    read: (stats) => stats.visibleSidecarCount,
+  },
+  ...PROCESS_METRICS,
+]

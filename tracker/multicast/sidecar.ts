@@ -5,6 +5,7 @@
 import type { Server } from 'node:http'
 import type { Logger } from '@skep/runtime/log.ts'
 import { startProbeServer } from '@skep/runtime/probe-server.ts'
+import { renderMetrics } from '@skep/runtime/prometheus.ts'
 import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { networkKeyPath, WatchedNetworkKeys } from '../admin/keys/network-key.ts'
 import { newSidecarEventCounts } from './counters.ts'
@@ -12,7 +13,7 @@ import { deriveSidecarKey } from './encryption.ts'
 import { RelayLoop } from './event-loop.ts'
 import { groupsForInterfaceFamilies, type NetworkInterface, watchNetworkInterfaces } from './links.ts'
 import { SidecarLock } from './lock.ts'
-import { createSidecarMetrics } from './metrics.ts'
+import { SIDECAR_METRICS } from './metrics.ts'
 import type { MulticastConfig } from './options.ts'
 import { ClusterMessageBuilder } from './presence.ts'
 import { Relay } from './relay.ts'
@@ -80,17 +81,17 @@ export class Sidecar {
 
   /** Starts the probe and metrics server. Rejects if its port is in use. */
   async startHealthServer(): Promise<void> {
-    const metrics = createSidecarMetrics(() => ({
-      eventCounts: this.eventCounts,
-      ready: this.notReadyReason() === '',
-      joinedInterfaceCount: this.relays.length,
-      visibleSidecarCount: this.relays.reduce((sum, { neighborCount: neighbors }) => sum + neighbors, 0),
-    }))
+    const metrics = () =>
+      renderMetrics(SIDECAR_METRICS, {
+        eventCounts: this.eventCounts,
+        ready: this.notReadyReason() === '',
+        joinedInterfaceCount: this.relays.length,
+        visibleSidecarCount: this.relays.reduce((sum, { neighborCount: neighbors }) => sum + neighbors, 0),
+      })
     this.healthServer = await startProbeServer(this.config.healthHost, this.config.healthPort, {
       live: () => '',
       ready: () => this.notReadyReason(),
-      metrics: () => metrics.metrics(),
-      metricsType: metrics.contentType,
+      metrics,
     })
   }
 

@@ -8,7 +8,6 @@ import { join } from 'node:path'
 import { parentPort, workerData } from 'node:worker_threads'
 import { loadCore, RaftPanic } from '@skep/raft'
 import { NO_PERMISSION, TEMPORARY } from '@skep/runtime/exit-codes.ts'
-import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import { levelDbDisk } from '../replica/log/leveldb.ts'
 import { LogDamaged, LogFormatUnsupported, LogLocked, LogWriteFailed } from '../replica/log/log.ts'
@@ -48,7 +47,6 @@ const main = async (): Promise<void> => {
     onCommand: (listener) => mainThreadPort.on('message', listener),
   })
   resources.core.warmUp()
-  collectGarbageAfterStartup()
   await (await createMainLoop(resources)).run()
   mainThreadPort.close()
 }

@@ -17,6 +17,7 @@ import { type ConnectRouter, createContextValues } from '@connectrpc/connect'
 import { connectNodeAdapter } from '@connectrpc/connect-node'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import { HandshakeLimiter, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
+import { METRICS_CONTENT_TYPE } from '@skep/runtime/prometheus.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
@@ -291,7 +292,7 @@ export class ControlServer {
     }
     this.enforceTimeouts(connection, request, response)
     if (request.url === '/metrics/passkeys' && request.method === 'GET') {
-      const headers = { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }
+      const headers = { 'content-type': METRICS_CONTENT_TYPE }
       ;(response as ServerResponse).writeHead(200, { ...headers, 'cache-control': 'no-store' })
       request.resume()
       // Ignore errors from a client that disconnects early.

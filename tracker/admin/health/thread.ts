@@ -8,7 +8,7 @@ import type { AddressInfo } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { limitUnauthenticatedConnections } from '@skep/runtime/limits/server-connections.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
-import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
+import { METRICS_CONTENT_TYPE } from '@skep/runtime/prometheus.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type {
   HealthOptions,
@@ -18,7 +18,7 @@ import type {
   StatsReply,
 } from './health.ts'
 
-// An `import` of this module would also load undici (see lib/runtime/http/without-undici.ts).
+// An `import` of this module would also load undici (docs/decisions/0044).
 const { createServer } = process.getBuiltinModule('node:http')
 
 /**
@@ -106,8 +106,7 @@ function requestStats(path: StatsPath, response: ServerResponse): void {
 }
 
 function sendStats({ path, body }: StatsReply): void {
-  const type =
-    path === '/stats' && body !== null ? 'application/json' : 'text/plain; version=0.0.4; charset=utf-8'
+  const type = path === '/stats' && body !== null ? 'application/json' : METRICS_CONTENT_TYPE
   for (const response of pendingStatsResponses.get(path) ?? [])
     response
       .writeHead(body === null ? 503 : 200, {
@@ -179,4 +178,3 @@ async function listen(): Promise<void> {
 }
 
 await listen()
-collectGarbageAfterStartup()

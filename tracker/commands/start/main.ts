@@ -7,7 +7,6 @@ import { registerInstance } from '@skep/runtime/instances.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import { catchSignals, ForcedExitError, type Signals } from '@skep/runtime/signals.ts'
-import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
 import { networkKeyPath } from '../../admin/keys/network-key.ts'
 import { OverridableConfig, readOverrides } from '../../config/overrides.ts'
 import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
@@ -102,8 +101,7 @@ async function runServerCommand(
     log.info('stopped')
     return OK
   }
-  // These affect the whole process, so the library leaves them out.
-  collectGarbageAfterStartup()
+  // This affects the whole process, so the library leaves it out.
   void import('../../threads/release-memory.ts').then(
     (native) => native.startMemoryTrimming(),
     () => {},

@@ -4,8 +4,7 @@
 
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
-import { PROCESS_METRICS } from '@skep/runtime/process-metrics.ts'
-import { Counter, Gauge, Registry } from '@skep/runtime/prometheus.ts'
+import { type Metric, PROCESS_METRICS, renderMetrics } from '@skep/runtime/prometheus.ts'
 import { HEALTH_MESSAGES, HEALTH_STATES, type Health } from '@skep/wire/tracker/health.ts'
 import { CONTROL_COUNTER_HELP } from '../../admin/control/server.ts'
 import { HTTP_COUNTER_HELP } from '../../frontend/http/request/counters.ts'
@@ -25,19 +24,7 @@ type MetricValues = LocalStats & {
   readonly eventLoopDelaySeconds: { readonly p50: number; readonly p99: number; readonly max: number }
 }
 
-export type MetricKind = 'counter' | 'gauge'
-
-export type Metric = {
-  readonly name: string
-  readonly kind: MetricKind
-  readonly help: string
-  readonly labelNames?: readonly string[]
-  /** Null omits the metric. */
-  readonly read: (values: MetricValues) => Samples | null
-}
-
-/** A value, or the samples for each value of the next label. */
-type Samples = number | { readonly [labelValue: string]: Samples }
+type ReplicaMetric = Metric<MetricValues>
 
 const RAFT_ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
 
@@ -71,23 +58,28 @@ const byProtocol = (
   websocket: webSocketCounters[counterName] ?? 0,
 })
 
-const defineGauge = (name: string, help: string, read: Metric['read'], ...labelNames: string[]): Metric => ({
+const defineGauge = (
+  name: string,
+  help: string,
+  read: ReplicaMetric['read'],
+  ...labelNames: string[]
+): ReplicaMetric => ({
   name,
   kind: 'gauge',
   help,
   read,
   labelNames,
 })
-const defineCounter = (...definition: Parameters<typeof defineGauge>): Metric => ({
+const defineCounter = (...definition: Parameters<typeof defineGauge>): ReplicaMetric => ({
   ...defineGauge(...definition),
   kind: 'counter',
 })
 const fromReplica =
-  (read: (replica: ReplicaStats) => number): Metric['read'] =>
+  (read: (replica: ReplicaStats) => number): ReplicaMetric['read'] =>
   ({ replicaStats }) =>
     replicaStats === null ? null : read(replicaStats)
 
-export const METRICS: readonly Metric[] = [
+export const METRICS: readonly ReplicaMetric[] = [
   defineGauge('skep_info', 'Always 1; the label holds the version', (f) => ({ [f.version]: 1 }), 'version'),
   defineGauge('skep_uptime_seconds', 'Seconds since the process started', () => Math.round(process.uptime())),
   defineGauge(
@@ -382,21 +374,8 @@ export function createMetrics(
   readReplicaStats: () => Promise<ReplicaStats>,
   readHealth: () => Promise<Health>,
 ): { text(): Promise<string>; stop(): void } {
-  const registry = new Registry()
   const delay = monitorEventLoopDelay({ resolution: 20 })
   let isStopped = false
-  const instruments = METRICS.map((metric) => {
-    const configuration = {
-      name: metric.name,
-      help: metric.help,
-      labelNames: metric.labelNames ?? [],
-      registers: [registry],
-    }
-    return {
-      metric,
-      instrument: metric.kind === 'counter' ? new Counter(configuration) : new Gauge(configuration),
-    }
-  })
   return {
     async text() {
       // If the replica thread does not respond, its metrics are omitted.
@@ -414,8 +393,7 @@ export function createMetrics(
       delay.reset()
       // Sampling wakes the thread 50 times per second, so it starts only once somebody reads the metrics.
       if (!isStopped) delay.enable()
-      for (const { metric, instrument } of instruments) updateInstrument(metric, instrument, values)
-      return registry.metrics()
+      return renderMetrics(METRICS, values)
     },
     stop() {
       isStopped = true
@@ -427,17 +405,3 @@ export function createMetrics(
 /** Converts a delay sample from nanoseconds to seconds and subtracts the 20 ms sampling interval. */
 const delaySampleToSeconds = (nanoseconds: number): number =>
   Number.isFinite(nanoseconds) ? Math.max(0, nanoseconds / 1e9 - 0.02) : 0
-
-function updateInstrument(metric: Metric, instrument: Counter | Gauge, values: MetricValues): void {
-  const { labelNames = [] } = metric
-  const add = (samples: Samples, labels: Record<string, string>, depth: number): void => {
-    if (typeof samples === 'number') instrument.inc(labels, samples)
-    else
-      for (const [value, inner] of Object.entries(samples))
-        add(inner, { ...labels, [labelNames[depth]!]: value }, depth + 1)
-  }
-  const samples = metric.read(values)
-  instrument.reset()
-  if (samples !== null) add(samples, {}, 0)
-  else if (labelNames.length === 0) instrument.remove()
-}

@@ -2,6 +2,7 @@
 // from `PageDataSources`.
 
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
+import { METRICS_CONTENT_TYPE } from '@skep/runtime/prometheus.ts'
 import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import { headerValue, type RequestHead } from '../request/messages.ts'
 import { announceUrls, CONTENT_SECURITY_POLICY, type Stats, startPage, statsPage } from './html.ts'
@@ -107,7 +108,7 @@ export async function renderPage(
     case '/metrics':
       return {
         status: 200,
-        contentType: 'text/plain; version=0.0.4; charset=utf-8',
+        contentType: METRICS_CONTENT_TYPE,
         body: await sources.metricsText(),
       }
     case '/livez':
