@@ -11,6 +11,9 @@ export const createOperatorMetrics = (caches: readonly WatchCache[], queue: Work
   const registry = new Registry()
   const registers = [registry]
   collectDefaultMetrics({ register: registry })
+  // These would add 25 series for a process that is idle most of the time.
+  for (const kind of ['summary', 'histogram'])
+    registry.removeSingleMetric(`nodejs_eventloop_utilization_${kind}`)
   const reconcileDuration = new Histogram({
     name: 'skep_operator_reconcile_seconds',
     help: 'Duration of a reconcile, in seconds.',

@@ -3,6 +3,7 @@
 
 import { resolve } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
+// biome-ignore lint/style/noRestrictedImports: see docs/decisions/0044 for the gain
 import { setFlagsFromString } from 'node:v8'
 import { ExitError, newCommand } from '@skep/runtime/command.ts'
 import {

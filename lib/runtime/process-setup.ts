@@ -1,6 +1,7 @@
 // Process setup that every program imports first. It stops SIGUSR1 from opening a debugger, handles a closed
 // stdout or stderr, and makes new files private.
 
+// biome-ignore lint/style/noRestrictedImports: this file only closes the inspector
 import inspector from 'node:inspector'
 import { FAILURE, OK } from './exit-codes.ts'
 import { withSourceLocations } from './stack-traces.ts'

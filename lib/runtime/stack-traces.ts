@@ -20,7 +20,9 @@ export function withSourceLocations<T>(error: T): T {
   const errors = new Set<unknown>([error])
   for (const one of errors) {
     if (!(one instanceof Error) || typeof one.stack !== 'string') continue
-    Reflect.set(one, 'stack', one.stack.replace(LOCATION_PATTERN, toSourceLocation))
+    // The stack of an error from a worker thread cannot be assigned.
+    const value = one.stack.replace(LOCATION_PATTERN, toSourceLocation)
+    Reflect.defineProperty(one, 'stack', { value, writable: true })
     for (const cause of [one.cause, (one as AggregateError).errors].flat()) errors.add(cause)
   }
   return error

@@ -50,7 +50,8 @@ for (const [name, root] of Object.entries({ 'the cached bundle': ROOT, 'a releas
     })
 
     test('names the source of an uncaught error and of its cause', async () => {
-      const script = `process.stdout.write = () => {
+      const script = `process.stdout.write = (text) => {
+        if (text !== '') return
         const cause = new Error('injected')
         process.nextTick(() => { throw new Error('uncaught', { cause }) })
       }`

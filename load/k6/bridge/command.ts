@@ -5,7 +5,6 @@
 import { randomBytes, randomInt } from 'node:crypto'
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setFlagsFromString } from 'node:v8'
 import { type Command, Flag, integerArgumentParser, newCommand, UsageError } from '@skep/runtime/command.ts'
 import { parseArgsOrExitCode, printErrorLines } from '@skep/runtime/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
@@ -155,8 +154,6 @@ export async function benchBridge(args: string[]): Promise<number> {
     return OK
   }
   if (options.scripts !== undefined) return writeScripts(options.scripts, options)
-  // All allocations are short-lived, but V8 would still grow the young generation by tens of megabytes.
-  setFlagsFromString('--semi-space-growth-factor=1')
   const [port, token] = readAddressFile(options.file) ?? [options.port, newToken()]
   const stopped = new Promise<void>((done) => {
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, () => done())
