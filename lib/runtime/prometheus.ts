@@ -4,7 +4,7 @@ export type Metric<Source> = {
   readonly name: string
   readonly kind: 'counter' | 'gauge'
   readonly help: string
-  readonly labelNames?: readonly string[]
+  readonly labelNames: readonly string[]
   /** Returns the current samples. Null means that there are none. */
   readonly read: (source: Source) => Samples | null
 }
@@ -15,29 +15,29 @@ type Samples = number | { readonly [labelValue: string]: Samples }
 /** The media type of the text that `renderMetrics` returns. */
 export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
+const definitionOf =
+  (kind: Metric<unknown>['kind']) =>
+  <Source>(
+    name: string,
+    help: string,
+    read: Metric<Source>['read'],
+    ...labelNames: string[]
+  ): Metric<Source> => ({ name, kind, help, read, labelNames })
+export const defineCounter = definitionOf('counter')
+export const defineGauge = definitionOf('gauge')
+
 /** Process metrics under their standard names, so that stock dashboards find them. */
-export const PROCESS_METRICS: readonly Metric<unknown>[] = [
-  {
-    name: 'process_cpu_seconds_total',
-    kind: 'counter',
-    help: 'User and system CPU time of the process',
-    read(): number {
-      const { user, system } = process.cpuUsage()
-      return (user + system) / 1e6
-    },
-  },
-  {
-    name: 'process_resident_memory_bytes',
-    kind: 'gauge',
-    help: 'Resident memory of the process',
-    read: () => process.memoryUsage.rss(),
-  },
-  {
-    name: 'process_start_time_seconds',
-    kind: 'gauge',
-    help: 'Unix time at which the process started',
-    read: () => Math.round(performance.timeOrigin / 1000),
-  },
+export const PROCESS_METRICS = [
+  defineCounter('process_cpu_seconds_total', 'User and system CPU time of the process', () => {
+    const { user, system } = process.cpuUsage()
+    return (user + system) / 1e6
+  }),
+  defineGauge('process_resident_memory_bytes', 'Resident memory of the process', () =>
+    process.memoryUsage.rss(),
+  ),
+  defineGauge('process_start_time_seconds', 'Unix time at which the process started', () =>
+    Math.round(performance.timeOrigin / 1000),
+  ),
 ]
 
 /** Reads each metric from `source`, and returns the body of a response to a scrape. */
@@ -48,7 +48,7 @@ export async function renderMetrics<Source>(
   // The package has about 80 modules, and many processes are never scraped.
   const { Counter, Gauge, Registry } = (await import('@prometheus-io/client')).default
   const registry = new Registry()
-  for (const { name, kind, help, labelNames = [], read } of metrics) {
+  for (const { name, kind, help, labelNames, read } of metrics) {
     const instrument = new (kind === 'counter' ? Counter : Gauge)({
       name,
       help,

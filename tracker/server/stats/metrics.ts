@@ -4,7 +4,13 @@
 
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
-import { type Metric, PROCESS_METRICS, renderMetrics } from '@skep/runtime/prometheus.ts'
+import {
+  defineCounter,
+  defineGauge,
+  type Metric,
+  PROCESS_METRICS,
+  renderMetrics,
+} from '@skep/runtime/prometheus.ts'
 import { HEALTH_MESSAGES, HEALTH_STATES, type Health } from '@skep/wire/tracker/health.ts'
 import { CONTROL_COUNTER_HELP } from '../../admin/control/server.ts'
 import { HTTP_COUNTER_HELP } from '../../frontend/http/request/counters.ts'
@@ -23,8 +29,6 @@ type MetricValues = LocalStats & {
    */
   readonly eventLoopDelaySeconds: { readonly p50: number; readonly p99: number; readonly max: number }
 }
-
-type ReplicaMetric = Metric<MetricValues>
 
 const RAFT_ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
 
@@ -58,28 +62,12 @@ const byProtocol = (
   websocket: webSocketCounters[counterName] ?? 0,
 })
 
-const defineGauge = (
-  name: string,
-  help: string,
-  read: ReplicaMetric['read'],
-  ...labelNames: string[]
-): ReplicaMetric => ({
-  name,
-  kind: 'gauge',
-  help,
-  read,
-  labelNames,
-})
-const defineCounter = (...definition: Parameters<typeof defineGauge>): ReplicaMetric => ({
-  ...defineGauge(...definition),
-  kind: 'counter',
-})
 const fromReplica =
-  (read: (replica: ReplicaStats) => number): ReplicaMetric['read'] =>
+  (read: (replica: ReplicaStats) => number): Metric<MetricValues>['read'] =>
   ({ replicaStats }) =>
     replicaStats === null ? null : read(replicaStats)
 
-export const METRICS: readonly ReplicaMetric[] = [
+export const METRICS: readonly Metric<MetricValues>[] = [
   defineGauge('skep_info', 'Always 1; the label holds the version', (f) => ({ [f.version]: 1 }), 'version'),
   defineGauge('skep_uptime_seconds', 'Seconds since the process started', () => Math.round(process.uptime())),
   defineGauge(
@@ -360,7 +348,7 @@ export const METRICS: readonly ReplicaMetric[] = [
       ['readReplicas', 'Learners that this shard should have because it carries a hot torrent'],
     ] as const
   ).map(([name, help]) =>
-    defineGauge(
+    defineGauge<MetricValues>(
       `skep_shard_${snakeCase(name)}`,
       `${help}; absent with one shard`,
       (f) => f.shardStats?.[name] ?? null,
