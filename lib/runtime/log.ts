@@ -75,10 +75,17 @@ function formatPrettyLine(line: string, color: boolean): string {
   ]
     .filter((part) => part !== undefined && part !== '')
     .join(' ')
-  const trace =
-    err === undefined ? [] : String((err as { stack?: string }).stack ?? JSON.stringify(err)).split('\n')
-  const stack = trace.map((frame) => `\n  ${escapeControlCharacters(frame)}`).join('')
+  const stack = traceLinesOf(err)
+    .map((frame) => `\n  ${escapeControlCharacters(frame)}`)
+    .join('')
   return `${text.trimEnd()}${stack}\n`
+}
+
+/** Returns the stack of a serialized error and of its causes, such as the error of a worker thread. */
+function traceLinesOf(error: unknown): string[] {
+  if (error === undefined) return []
+  const { stack = JSON.stringify(error), cause } = Object(error)
+  return [...String(stack).split('\n'), ...traceLinesOf(cause)]
 }
 
 /** Escapes control and bidirectional characters. Values such as a torrent's name are untrusted. */

@@ -62,8 +62,10 @@ for (const [name, root] of Object.entries({ 'the cached bundle': ROOT, 'a releas
 
     test('names the source of an error in a worker thread', async () => {
       const script = `if (builtin('worker_threads').threadName === 'health') builtin('http').createServer = fail`
-      const output = await runWith(root, script, trackerArgs())
-      assertFrame(output, root, 'tracker/admin/health/thread.ts', 'createServer(')
+      for (const format of ['json', 'pretty']) {
+        const output = await runWith(root, script, [...trackerArgs(), `--log-format=${format}`])
+        assertFrame(output, root, 'tracker/admin/health/thread.ts', 'createServer(')
+      }
     })
 
     test('names the source of an error that the replica thread reports', async () => {

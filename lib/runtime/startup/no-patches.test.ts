@@ -7,7 +7,7 @@ import { test } from 'node:test'
 
 const SKEP = join(import.meta.dirname, '../../../skep.ts')
 
-/** Prints, at exit, the globals and built-in exports that have changed, including their prototypes' members. */
+/** Prints, at exit, the globals and built-in exports that have changed, including their methods. */
 const WATCHER = `
   import { builtinModules } from 'node:module'
   const modules = builtinModules.filter((name) => !/^(_|node:|process$|sys$|punycode$|domain$|repl$|wasi$)/.test(name))
