@@ -3,8 +3,6 @@
 
 import { resolve } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-// biome-ignore lint/style/noRestrictedImports: see docs/decisions/0044 for the gain
-import { setFlagsFromString } from 'node:v8'
 import { ExitError, newCommand } from '@skep/runtime/command.ts'
 import {
   INTERNAL,
@@ -54,9 +52,6 @@ export async function runAgent(args: string[]): Promise<number> {
   }
   const config = { ...parsed, trackers: [...parsed.trackers, ...colocatedAnnounceUrls(process.env)] }
   process.title = 'skep agent'
-  // Limit heap growth. Otherwise V8 keeps 60 MB of garbage while idle after a burst. Blocks are stored
-  // off-heap.
-  setFlagsFromString('--semi-space-growth-factor=1 --heap-growing-percent=20')
   // Downloads follow the user's umask. The agent's private files have explicit modes.
   process.umask(originalUmask)
   const log = openLogger({ level: config.logLevel, format: config.logFormat, name: config.name ?? 'agent' })
