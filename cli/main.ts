@@ -3,7 +3,6 @@
 import { type Command, newCommand, rewriteHelpCommand, UsageError } from '@skep/runtime/command.ts'
 import { reportError } from '@skep/runtime/errors.ts'
 import { exitCodesText, OK, USAGE } from '@skep/runtime/exit-codes.ts'
-import { avoidLoadingUndici } from '@skep/runtime/http/without-undici.ts'
 import { flushOutput, ignoreOutputErrors } from '@skep/runtime/process-setup.ts'
 import { catchSignals } from '@skep/runtime/signals.ts'
 import { skepVersion } from '@skep/runtime/version.ts'
@@ -183,8 +182,6 @@ export async function main(): Promise<never> {
   const [first, second = '-'] = args
   // `skep agent <subcommand>` is a client of a running agent, not a server.
   const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))
-  // The operator's Kubernetes client needs undici.
-  if (first !== 'operator') avoidLoadingUndici()
   if (serves) ignoreOutputErrors()
   if (serves && ['start', 'tracker', 'agent'].includes(first!)) catchSignals()
   const code = await run(args).catch((error) => reportError(error, commandNameFor(args, error)))

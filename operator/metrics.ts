@@ -1,7 +1,6 @@
-// The operator's Prometheus metrics, and its only use of prom-client. To bound cardinality, labels never hold
-// pod names or messages.
+// The operator's Prometheus metrics. To bound cardinality, labels never hold pod names or messages.
 
-import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
+import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from '@prometheus-io/client'
 import type { ReconcilePlan } from './api/steps.ts'
 import { CONDITION_TYPES, type Condition } from './api/types.ts'
 import type { WorkQueue } from './kube/queue.ts'
@@ -12,6 +11,9 @@ export const createOperatorMetrics = (caches: readonly WatchCache[], queue: Work
   const registry = new Registry()
   const registers = [registry]
   collectDefaultMetrics({ register: registry })
+  // These would add 25 series for a process that is idle most of the time.
+  for (const kind of ['summary', 'histogram'])
+    registry.removeSingleMetric(`nodejs_eventloop_utilization_${kind}`)
   const reconcileDuration = new Histogram({
     name: 'skep_operator_reconcile_seconds',
     help: 'Duration of a reconcile, in seconds.',

@@ -3,7 +3,6 @@
 
 import { resolve } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { setFlagsFromString } from 'node:v8'
 import { trimHeap } from '@skep/native/memory.ts'
 import { ExitError, newCommand } from '@skep/runtime/command.ts'
 import {
@@ -20,7 +19,6 @@ import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { addFlags, resolveConfig } from '@skep/runtime/options/flags.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { catchSignals, ForcedExitError } from '@skep/runtime/signals.ts'
-import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { skepVersion } from '@skep/runtime/version.ts'
 import { SUBCOMMANDS } from '../commands/commands.ts'
@@ -55,9 +53,6 @@ export async function runAgent(args: string[]): Promise<number> {
   }
   const config = { ...parsed, trackers: [...parsed.trackers, ...colocatedAnnounceUrls(process.env)] }
   process.title = 'skep agent'
-  // Limit heap growth. Otherwise V8 keeps 60 MB of garbage while idle after a burst. Blocks are stored
-  // off-heap.
-  setFlagsFromString('--semi-space-growth-factor=1 --heap-growing-percent=20')
   // Downloads follow the user's umask. The agent's private files have explicit modes.
   process.umask(originalUmask)
   const log = openLogger({ level: config.logLevel, format: config.logFormat, name: config.name ?? 'agent' })
@@ -78,7 +73,6 @@ export async function runAgent(args: string[]): Promise<number> {
     })
     registerInstance(agentInstanceOf(config.dataDir, endpoints.control), log)
     log.info({ ...endpoints, pid: process.pid }, 'ready')
-    collectGarbageAfterStartup()
     setInterval(trimHeap, TRIM_INTERVAL_MS).unref()
     // Build the pairing instructions for the IPC message that tells `skep start` that the agent is ready.
     const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)

@@ -4,6 +4,7 @@
 // biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { type Logger, pino, stdSerializers } from 'pino'
 import { STANDARD_OUTPUT } from './output.ts'
+import { withSourceLocations } from './stack-traces.ts'
 
 export type { Logger }
 
@@ -30,7 +31,7 @@ export function openLogger(options: LogOptions, output: LogOutput = STANDARD_OUT
       base: { name: options.name },
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
-      serializers: { err: stdSerializers.errWithCause },
+      serializers: { err: (error) => stdSerializers.errWithCause(withSourceLocations(error)) },
       redact: { paths: SECRET_FIELD_NAMES.flatMap((name) => [name, `*.${name}`]), censor: '[secret]' },
     },
     stream,
@@ -74,10 +75,17 @@ function formatPrettyLine(line: string, color: boolean): string {
   ]
     .filter((part) => part !== undefined && part !== '')
     .join(' ')
-  const trace =
-    err === undefined ? [] : String((err as { stack?: string }).stack ?? JSON.stringify(err)).split('\n')
-  const stack = trace.map((frame) => `\n  ${escapeControlCharacters(frame)}`).join('')
+  const stack = traceLinesOf(err)
+    .map((frame) => `\n  ${escapeControlCharacters(frame)}`)
+    .join('')
   return `${text.trimEnd()}${stack}\n`
+}
+
+/** Returns the stack of a serialized error and of its causes, such as the error of a worker thread. */
+function traceLinesOf(error: unknown): string[] {
+  if (error === undefined) return []
+  const { stack = JSON.stringify(error), cause } = Object(error)
+  return [...String(stack).split('\n'), ...traceLinesOf(cause)]
 }
 
 /** Escapes control and bidirectional characters. Values such as a torrent's name are untrusted. */

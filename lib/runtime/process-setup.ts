@@ -1,8 +1,10 @@
 // Process setup that every program imports first. It stops SIGUSR1 from opening a debugger, handles a closed
 // stdout or stderr, and makes new files private.
 
+// biome-ignore lint/style/noRestrictedImports: this file only closes the inspector
 import inspector from 'node:inspector'
 import { FAILURE, OK } from './exit-codes.ts'
+import { withSourceLocations } from './stack-traces.ts'
 
 /** New files and directories are accessible only to the process's user. */
 const UMASK = 0o077
@@ -35,6 +37,9 @@ const inspectRequested = [...process.execArgv, process.env.NODE_OPTIONS ?? ''].s
 )
 // A signal that arrived before the listener was installed has already opened it.
 if (!inspectRequested && inspector.url() !== undefined) inspector.close()
+
+// This runs before Node.js prints an uncaught error.
+process.on('uncaughtExceptionMonitor', withSourceLocations)
 
 // An unhandled stream error would crash the process. EPIPE, as with `| head -1`, counts as success for a
 // command.

@@ -6,7 +6,6 @@ import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
 import { registerInstance } from '@skep/runtime/instances.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { catchSignals, ForcedExitError, type Signals } from '@skep/runtime/signals.ts'
-import { collectGarbageAfterStartup } from '@skep/runtime/startup/collect-garbage.ts'
 import { skepVersion } from '@skep/runtime/version.ts'
 import type { TrackerConfig } from '../config/options.ts'
 import { OverridableConfig, readOverrides } from '../config/overrides.ts'
@@ -76,8 +75,7 @@ export async function serveReplica(
     log.info('stopped')
     return OK
   }
-  // These affect the whole process, so the library leaves them out.
-  collectGarbageAfterStartup()
+  // This affects the whole process, so the library leaves it out.
   startMemoryTrimming()
   try {
     const { startupSignal: signal } = signals
