@@ -55,7 +55,12 @@ export function agentOptionsOf(command: Command): AgentOptions {
   const { maxDown, maxUp, bindInterface, proxy, listenHost, trackers, dht, lsd, portMapping } = config
   const { lan, listenPort } = command.opts()
   return {
-    ...{ maxDown, maxUp, bindInterface, proxy, listenHost, trackers },
+    maxDown,
+    maxUp,
+    bindInterface,
+    proxy,
+    listenHost,
+    trackers,
     ...(listenPort !== undefined && { listenPort: config.listenPort }),
     ...(lan ? { dht: 'off', lsd: false, portMapping: false } : { dht, lsd, portMapping }),
   }

@@ -20,8 +20,19 @@ export type TorrentFile = FileRow
 export type FileFilter = (file: TorrentFile) => boolean
 export type TorrentStatus = Pick<
   TorrentRow,
-  | ('infoHash' | 'name' | 'state' | 'problem' | 'path' | 'progress' | 'sizeBytes' | 'secondsLeft' | 'peers')
-  | ('downloadedBytes' | 'uploadedBytes' | 'downBytesPerSecond' | 'upBytesPerSecond')
+  | 'infoHash'
+  | 'name'
+  | 'state'
+  | 'problem'
+  | 'path'
+  | 'progress'
+  | 'sizeBytes'
+  | 'secondsLeft'
+  | 'peers'
+  | 'downloadedBytes'
+  | 'uploadedBytes'
+  | 'downBytesPerSecond'
+  | 'upBytesPerSecond'
 >
 type Cancellable = { readonly signal?: AbortSignal | undefined }
 type Selection = {

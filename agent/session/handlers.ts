@@ -30,9 +30,6 @@ import type { PublishDirOrigin } from './state/state-store.ts'
 import { summarizeKeptFiles } from './status.ts'
 
 type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
-type OrganizingCommandName =
-  | ('queue' | 'set-goal' | 'save-category' | 'remove-category' | 'set-category')
-  | ('trackers' | 'reannounce' | 'replace-passkey' | 'import')
 type DatasetCommand = CommandOf<'datasets' | 'dataset-set' | 'dataset-remove'>
 
 type CommandHandlerOptions = {
@@ -206,8 +203,40 @@ export class CommandHandler implements ControlledAgent {
         await session.waitForCrossSeeds([entry])
         return summarizeKeptFiles(await entry.rename(command))
       }
-      default:
-        return await this.dispatchOrganizingCommand(command)
+      case 'import':
+        return await importTorrent(session, command)
+      case 'queue':
+        await session.scheduler.moveInQueue(session.requireTorrents(command.torrents), command.to)
+        return null
+      case 'set-goal':
+        await Promise.all(
+          session
+            .requireTorrents(command.torrents)
+            .map((entry) => entry.updateRecord({ goal: command.goal })),
+        )
+        return null
+      case 'save-category': {
+        const folder = command.folder === null ? null : session.allowedPaths.toAbsolute(command.folder)
+        if (folder !== null) await session.allowedPaths.resolveDestination(folder)
+        await session.settingsStore.saveCategory({ name: command.name, folder })
+        return null
+      }
+      case 'remove-category':
+        await removeCategory(session, command.name)
+        return null
+      case 'set-category':
+        return await assignCategory(session, session.requireTorrents(command.torrents), command)
+      case 'trackers':
+        return await editTrackers(session.requireTorrent(command.torrent), command, session.context)
+      case 'reannounce':
+        return {
+          torrents: session
+            .requireTorrents(command.torrents)
+            .filter((entry) => entry.announceNow())
+            .map(({ record }) => record.infoHash),
+        }
+      case 'replace-passkey':
+        return await replacePasskey(session, command)
     }
   }
 
@@ -261,41 +290,6 @@ export class CommandHandler implements ControlledAgent {
       ...(await this.createAndSeedTorrent({ ...command, ...downloaded, signal }, () => {})),
       commit,
       unusedPatterns,
-    }
-  }
-
-  private async dispatchOrganizingCommand(command: CommandOf<OrganizingCommandName>): Promise<CommandResult> {
-    const { session } = this
-    const { allowedPaths } = session
-    const entries = session.requireTorrents('torrents' in command ? command.torrents : [])
-    switch (command.command) {
-      case 'import':
-        return await importTorrent(session, command)
-      case 'queue':
-        await session.scheduler.moveInQueue(entries, command.to)
-        return null
-      case 'set-goal':
-        await Promise.all(entries.map((entry) => entry.updateRecord({ goal: command.goal })))
-        return null
-      case 'save-category': {
-        const folder = command.folder === null ? null : allowedPaths.toAbsolute(command.folder)
-        if (folder !== null) await allowedPaths.resolveDestination(folder)
-        await session.settingsStore.saveCategory({ name: command.name, folder })
-        return null
-      }
-      case 'remove-category':
-        await removeCategory(session, command.name)
-        return null
-      case 'set-category':
-        return await assignCategory(session, entries, command)
-      case 'trackers':
-        return await editTrackers(session.requireTorrent(command.torrent), command, session.context)
-      case 'reannounce':
-        return {
-          torrents: entries.filter((entry) => entry.announceNow()).map(({ record }) => record.infoHash),
-        }
-      case 'replace-passkey':
-        return await replacePasskey(session, command)
     }
   }
 

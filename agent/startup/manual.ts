@@ -27,7 +27,11 @@ export function renderOptionsDocument(): string {
     '`--agent-control-host`, `--agent-control-port`, `--agent-listen-port`, `--agent-download-dir` and `--agent-share-dir`.',
   ]
   const metricLines = [
-    ...['', '## Metrics', '', '| metric | kind | meaning |', '| --- | --- | --- |'],
+    '',
+    '## Metrics',
+    '',
+    '| metric | kind | meaning |',
+    '| --- | --- | --- |',
     ...AGENT_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`),
   ]
   return `${[...lines, ...renderOptionTables(AGENT_OPTION_TABLE), ...metricLines].join('\n')}\n`

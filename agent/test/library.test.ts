@@ -317,8 +317,14 @@ describe('directories and hooks', CONCURRENT_TEST_OPTIONS, () => {
       paths.push(...(await f.assertComplete(torrent)))
     }
     assert.deepEqual(paths, [
-      ...['taken (2)/free', 'taken (2)/notes', 'hostile (2)/other', 'hostile (2)/state/new'],
-      ...['1', 'cover', '2', 'cover (2)'],
+      'taken (2)/free',
+      'taken (2)/notes',
+      'hostile (2)/other',
+      'hostile (2)/state/new',
+      '1',
+      'cover',
+      '2',
+      'cover (2)',
     ])
     for (const torrent of torrents) await f.removeWithData(torrent)
     assert.deepEqual(fs.readdirSync(f.downloadDir).sort(), ['notes', 'state'])

@@ -23,8 +23,11 @@ test('skep start runs an agent on a free port if the default is taken, and resta
   const { child, waitForOutput, waitForLog, ended, text } = spawnSkep(
     t,
     [
-      ...['start', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`],
-      ...['--agent-listen-port=0', `--agent-download-dir=${join(dataDir, 'files')}`],
+      'start',
+      ...LOCAL_FLAGS_WITH_JSON_LOGS,
+      `--data-dir=${dataDir}`,
+      '--agent-listen-port=0',
+      `--agent-download-dir=${join(dataDir, 'files')}`,
     ],
     { env: bareEnvironment({ SKEP_AGENT: 'on' }) },
   )
@@ -62,9 +65,13 @@ for (const enabledLater of [false, true])
     const { child, waitForOutput, ended, text } = spawnSkep(
       t,
       [
-        ...['start', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`, '--agent-control-port=0'],
+        'start',
+        ...LOCAL_FLAGS_WITH_JSON_LOGS,
+        `--data-dir=${dataDir}`,
+        '--agent-control-port=0',
         ...(enabledLater ? [] : ['--passkeys=required']),
-        ...['--agent-listen-port=0', `--agent-download-dir=${files}`],
+        '--agent-listen-port=0',
+        `--agent-download-dir=${files}`,
       ],
       { env: bareEnvironment({ SKEP_AGENT: 'on', SKEP_AGENT_NAME: 'attic' }) },
     )

@@ -23,19 +23,24 @@ export type ReplicaLaunchPlan = {
 
 /** Options that the plan sets for each replica instead of passing them through. */
 const PER_REPLICA_CONFIG_KEYS: readonly ConfigKey[] = [
-  ...(['name', 'id', 'dataDir', 'networkKeyFile', 'initialMembers', 'join', 'replicaAddress'] as const),
-  ...([
-    'udpPort',
-    'proxiedUdpPort',
-    'httpPort',
-    'healthPort',
-    'controlPort',
-    'replicaPort',
-    'replicaHost',
-    'udpWorkerCount',
-    'logFormat',
-    'allowFaults',
-  ] as const),
+  'name',
+  'id',
+  'dataDir',
+  'networkKeyFile',
+  'initialMembers',
+  'join',
+  'replicaAddress',
+
+  'udpPort',
+  'proxiedUdpPort',
+  'httpPort',
+  'healthPort',
+  'controlPort',
+  'replicaPort',
+  'replicaHost',
+  'udpWorkerCount',
+  'logFormat',
+  'allowFaults',
 ]
 /** Options that cannot be combined with `--replicas`, because they must differ between replicas. */
 const SINGLE_REPLICA_ONLY_OPTIONS = [

@@ -190,15 +190,18 @@ test('--replicas builds a command line for each replica and rejects invalid comb
   const [, , third] = plans('--replicas', '3', '--interval', '20m', '--udp-workers', '2', '--deny-list', 'd')
   assert.deepEqual([third!.name, third!.dataDir, third!.replicaPort], ['r2', 'skep-data/r2', 5580])
   const words = [
-    ...['--interval=20m', '--udp-workers=2', '--deny-list=d', '--name=r2', '--udp-port=6989'],
-    ...[
-      '--http-port=8188',
-      '--health-port=8187',
-      '--proxied-udp-port=5577',
-      '--control-port=8189',
-      '--replica-host=127.0.0.1',
-      '--network-key-file=the.key',
-    ],
+    '--interval=20m',
+    '--udp-workers=2',
+    '--deny-list=d',
+    '--name=r2',
+    '--udp-port=6989',
+
+    '--http-port=8188',
+    '--health-port=8187',
+    '--proxied-udp-port=5577',
+    '--control-port=8189',
+    '--replica-host=127.0.0.1',
+    '--network-key-file=the.key',
     '--initial-members=r0=127.0.0.1:5560,r1=127.0.0.1:5570,r2=127.0.0.1:5580',
   ]
   for (const arg of words)

@@ -94,8 +94,10 @@ test("the options that the agent's errors and warnings name solve their problems
     }
   }
   const variables: Record<string, string> = {
-    ...{ SKEP_AGENT_DHT: 'off', SKEP_AGENT_UTP: 'off' },
-    ...{ SKEP_AGENT_LISTEN_HOST: '127.0.0.1', SKEP_AGENT_BIND_INTERFACE: 'eth0' },
+    SKEP_AGENT_DHT: 'off',
+    SKEP_AGENT_UTP: 'off',
+    SKEP_AGENT_LISTEN_HOST: '127.0.0.1',
+    SKEP_AGENT_BIND_INTERFACE: 'eth0',
   }
   const follow = (pattern: RegExp, text: string, value: string): void => {
     variables[find(pattern, text)] = value

@@ -127,15 +127,23 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
 
 test('help fits in 100 columns and is shown when there are no arguments', async () => {
   const lines = [
-    ...['skep', 'skep --help', 'skep start --help', 'skep tracker --help', 'skep announce --help'],
-    ...['skep ctl', 'skep ctl status --help', 'skep ctl announce-list --help', 'skep bench'],
-    ...['skep bench udp --help', 'skep operator --help', 'skep completion --help'],
-    ...[
-      'npm run bench -- tracker --help',
-      'npm run bench -- cluster --help',
-      'skep agent help',
-      'skep help agent add',
-    ],
+    'skep',
+    'skep --help',
+    'skep start --help',
+    'skep tracker --help',
+    'skep announce --help',
+    'skep ctl',
+    'skep ctl status --help',
+    'skep ctl announce-list --help',
+    'skep bench',
+    'skep bench udp --help',
+    'skep operator --help',
+    'skep completion --help',
+
+    'npm run bench -- tracker --help',
+    'npm run bench -- cluster --help',
+    'skep agent help',
+    'skep help agent add',
   ]
   const wide: string[] = []
   for (const { commandLine, status, stdout, stderr } of await runCommandLines(lines)) {

@@ -124,6 +124,10 @@ const driverCommand = (
   options: object,
   packageFolder = process.env[PACKAGE_VARIABLE],
 ): string[] => [
-  ...['env', `PYTHONPATH=${packageFolder ?? ''}`, 'python3'],
-  ...[join(import.meta.dirname, 'libtorrent-driver.py'), action, JSON.stringify(options)],
+  'env',
+  `PYTHONPATH=${packageFolder ?? ''}`,
+  'python3',
+  join(import.meta.dirname, 'libtorrent-driver.py'),
+  action,
+  JSON.stringify(options),
 ]

@@ -88,8 +88,11 @@ export async function startMiniupnpd(options: MiniupnpdOptions): Promise<Program
     `force_igd_desc_v1=${yesIf(protocol === 'upnp-v1')}`,
     'secure_mode=yes',
     'uuid=5f0c3f5e-8a53-4c1d-9d0e-000000000001',
-    ...['upnp_table_name=filter', 'upnp_nat_table_name=filter', 'upnp_forward_chain=miniupnpd'],
-    ...['upnp_nat_chain=prerouting_miniupnpd', 'upnp_nat_postrouting_chain=postrouting_miniupnpd'],
+    'upnp_table_name=filter',
+    'upnp_nat_table_name=filter',
+    'upnp_forward_chain=miniupnpd',
+    'upnp_nat_chain=prerouting_miniupnpd',
+    'upnp_nat_postrouting_chain=postrouting_miniupnpd',
     ...extraConfig,
   ]
   mkdirSync(folder, { recursive: true })

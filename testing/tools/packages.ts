@@ -157,8 +157,11 @@ export async function unpackTransmission4(): Promise<string[]> {
     // With an empty list of installed packages, APT downloads every dependency.
     writeFileSync(join(apt, 'status'), '')
     const options = [
-      ...[`Etc::sourcelist=${apt}/sources.list`, 'Etc::sourceparts=-', `Cache=${apt}`],
-      ...[`State::lists=${apt}/lists`, `State::status=${apt}/status`],
+      `Etc::sourcelist=${apt}/sources.list`,
+      'Etc::sourceparts=-',
+      `Cache=${apt}`,
+      `State::lists=${apt}/lists`,
+      `State::status=${apt}/status`,
     ].flatMap((option) => ['-o', `Dir::${option}`])
     const download = ['install', '-y', '--download-only', '--no-install-recommends', 'transmission-cli']
     for (const args of [['update'], download]) runBuildTool('apt-get', [...options, ...args], {})

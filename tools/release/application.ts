@@ -43,7 +43,11 @@ await (await import('./${BUNDLE_DIR}/main.mjs')).main()
 function packageJson(version: string, typePackages: readonly string[] | null = null): string {
   const { name, description, license } = readManifest(ROOT)
   const manifest = {
-    ...{ name, version, description, license, type: 'module' },
+    name,
+    version,
+    description,
+    license,
+    type: 'module',
     bin: { skep: 'skep.js' },
     ...(typePackages && { exports: LIBRARY_EXPORTS }),
     engines: { node: `>=${MIN_NODE_MAJOR}` },

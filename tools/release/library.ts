@@ -65,8 +65,15 @@ function declarations(): { files: Entry[]; packages: string[] } {
 function compileDeclarations(outDir: string): void {
   const config = join(outDir, 'tsconfig.json')
   const compilerOptions = {
-    ...{ noEmit: false, incremental: false, tsBuildInfoFile: null, noCheck: true, outDir, rootDir: ROOT },
-    ...{ declaration: true, emitDeclarationOnly: true, stripInternal: true },
+    noEmit: false,
+    incremental: false,
+    tsBuildInfoFile: null,
+    noCheck: true,
+    outDir,
+    rootDir: ROOT,
+    declaration: true,
+    emitDeclarationOnly: true,
+    stripInternal: true,
     // The compiler emits nothing for a module that it finds through node_modules.
     paths: Object.fromEntries(
       ['wire', 'runtime', 'raft', 'native'].map((name) => [

@@ -392,7 +392,8 @@ class CaseRunner {
     })
     return [
       `${ANNOUNCE_RESULT_NAMES[what]} seeders=${a.seeders} leechers=${a.leechers}`,
-      ...[...four.sort(), ...six.sort()],
+      ...four.sort(),
+      ...six.sort(),
     ].join('\n')
   }
 }

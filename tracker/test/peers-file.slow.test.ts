@@ -37,14 +37,14 @@ function setUpReplicas(t: TestContext) {
   for (const [name, key] of Object.entries(NETWORK_KEYS)) writeFileSync(join(dir, name), key, { mode: 0o600 })
   const start = (name: string, port: number, more: readonly string[], key = 'right'): SkepProcess =>
     spawnSkep(t, [
-      ...[
-        'tracker',
-        ...LOCAL_FLAGS_WITH_JSON_LOGS,
-        `--name=${name}`,
-        `--data-dir=${join(dir, name)}`,
-        '--keepalive=300ms',
-      ],
-      ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${join(dir, key)}`],
+      'tracker',
+      ...LOCAL_FLAGS_WITH_JSON_LOGS,
+      `--name=${name}`,
+      `--data-dir=${join(dir, name)}`,
+      '--keepalive=300ms',
+      '--replica-host=127.0.0.1',
+      `--replica-port=${port}`,
+      `--network-key-file=${join(dir, key)}`,
       ...more,
     ])
   const status = async (control: unknown, key = 'right'): Promise<CtlStatusJson> => {

@@ -83,8 +83,11 @@ test('restoring into a running cluster previews the peers that would be lost and
   // Restoring into a cluster without torrents needs no --yes-replace confirmation.
   const fresh = await startServingTracker(t, join(dir, 'fresh'))
   const into = await ctl(
-    ...['snapshot', 'restore', file],
-    ...[`--data-dir=${join(dir, 'fresh')}`, `--control-port=${fresh.control}`],
+    'snapshot',
+    'restore',
+    file,
+    `--data-dir=${join(dir, 'fresh')}`,
+    `--control-port=${fresh.control}`,
   )
   assert.equal(into.code, 0, into.text)
   assert.match((await fresh.get(announcePath(7006))).text, /8:completei4e/)

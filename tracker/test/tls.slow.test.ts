@@ -34,8 +34,13 @@ test(`${RENEWAL_COUNT} certificate renewals under load cause no failed requests 
   const path = join(dataDir, 'tls')
   installNumberedCertificate(path, 0)
   const replica = spawnSkep(t, [
-    ...['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`, '--allow-private-ips=on'],
-    ...[`--tls-cert=${path}.cert`, `--tls-key=${path}.key`, '--tls=required'],
+    'tracker',
+    ...LOCAL_FLAGS_WITH_JSON_LOGS,
+    `--data-dir=${dataDir}`,
+    '--allow-private-ips=on',
+    `--tls-cert=${path}.cert`,
+    `--tls-key=${path}.key`,
+    '--tls=required',
   ])
   const port = Number((await replica.waitForLog(/^serving$/)).http)
   const target = { host: '127.0.0.1', port, ca: caCertificatePem }

@@ -36,8 +36,17 @@ const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_DETAILS_PARTS, 
 
 /** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */
 const READ_ONLY_COMMANDS: readonly Command['command'][] = [
-  ...(['subscribe', 'unsubscribe', 'watch', 'media'] as const),
-  ...(['list', 'show', 'export', 'browse', 'devices', 'push-key', 'statistics'] as const),
+  'subscribe',
+  'unsubscribe',
+  'watch',
+  'media',
+  'list',
+  'show',
+  'export',
+  'browse',
+  'devices',
+  'push-key',
+  'statistics',
 ]
 
 export type ControlSocket = {

@@ -44,14 +44,16 @@ export function preferencesOf(settings: Settings): object {
     max_inactive_seeding_time: toShareLimit(goal.idleSeconds, 60),
     max_ratio_act: GOAL_ACTIONS.indexOf(goal.action),
     // These preferences describe fixed behavior.
-    ...{ pex: true, random_port: false, max_active_torrents: NO_LIMIT, dont_count_slow_torrents: true },
-    ...{
-      auto_tmm_enabled: false,
-      torrent_changed_tmm_enabled: true,
-      category_changed_tmm_enabled: true,
-      use_category_paths_in_manual_mode: true,
-      torrent_content_layout: 'Original',
-    },
+    pex: true,
+    random_port: false,
+    max_active_torrents: NO_LIMIT,
+    dont_count_slow_torrents: true,
+
+    auto_tmm_enabled: false,
+    torrent_changed_tmm_enabled: true,
+    category_changed_tmm_enabled: true,
+    use_category_paths_in_manual_mode: true,
+    torrent_content_layout: 'Original',
   }
 }
 

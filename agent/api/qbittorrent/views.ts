@@ -127,8 +127,19 @@ export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs:
   const { seeding_time, time_active, eta } = timeFields(row, seedingGoal, nowMs)
   const nextAnnounceAt = trackers.find(({ nextAt }) => nextAt !== null)?.nextAt ?? nowMs
   return {
-    ...{ hash, name, infohash_v1, infohash_v2, save_path, download_path, total_size, has_metadata },
-    ...{ seeding_time, time_elapsed: time_active, eta, private: row.private, is_private: row.private },
+    hash,
+    name,
+    infohash_v1,
+    infohash_v2,
+    save_path,
+    download_path,
+    total_size,
+    has_metadata,
+    seeding_time,
+    time_elapsed: time_active,
+    eta,
+    private: row.private,
+    is_private: row.private,
     comment: info?.comment ?? '',
     created_by: info?.createdBy ?? '',
     creation_date: info?.createdAt ? toSeconds(info.createdAt) : -1,

@@ -83,8 +83,13 @@ test('two agents find each other over UDP and HTTP, and announce started, comple
       ({ port, infoHash, event }) => `${port} ${infoHash.slice(0, 2)} ${event}`,
     )
     assert.deepEqual(events.toSorted(), [
-      ...['7001 20 started', '7001 20 stopped', '7001 ab started', '7001 ab stopped'],
-      ...['7002 ab completed', '7002 ab started', '7002 ab stopped'],
+      '7001 20 started',
+      '7001 20 stopped',
+      '7001 ab started',
+      '7001 ab stopped',
+      '7002 ab completed',
+      '7002 ab started',
+      '7002 ab stopped',
     ])
   }
 })

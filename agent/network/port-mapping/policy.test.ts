@@ -8,8 +8,14 @@ import { gatewayInNetstat, gatewayInProcNetRoute } from './route.ts'
 test('reports the agent as reachable only after a recent incoming connection', () => {
   const stateWith = (facts: Partial<ReachabilityFacts>) =>
     reachabilityState({
-      ...{ localAddress: '192.168.1.2', mapping: null, problem: null, isProxied: false, listenHost: '::' },
-      ...{ isMappingEnabled: true, msSinceIncoming: Number.POSITIVE_INFINITY, ...facts },
+      localAddress: '192.168.1.2',
+      mapping: null,
+      problem: null,
+      isProxied: false,
+      listenHost: '::',
+      isMappingEnabled: true,
+      msSinceIncoming: Number.POSITIVE_INFINITY,
+      ...facts,
     })
   const mappedTo = (externalAddress: string | null) =>
     stateWith({ mapping: { protocol: 'PCP', externalAddress, tcpPort: 1, udpPort: 1 } })

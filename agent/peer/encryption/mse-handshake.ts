@@ -164,8 +164,11 @@ export class MseInitiator extends MseHandshake {
     const padding = randomPadding()
     this.encryptAndSend(
       initiator,
-      ...[Buffer.alloc(VERIFICATION_CONSTANT_BYTES), encodeUintBE(this.cryptoProvideBits, 4)],
-      ...[encodeUintBE(padding.length, 2), padding, encodeUintBE(0, 2)],
+      Buffer.alloc(VERIFICATION_CONSTANT_BYTES),
+      encodeUintBE(this.cryptoProvideBits, 4),
+      encodeUintBE(padding.length, 2),
+      padding,
+      encodeUintBE(0, 2),
     )
     const check = new Uint8Array(VERIFICATION_CONSTANT_BYTES)
     receiver.xorWithKeystream(check, 0, VERIFICATION_CONSTANT_BYTES)

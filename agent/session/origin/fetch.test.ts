@@ -456,22 +456,19 @@ test("a dataset's source reaches only public addresses and the named internal or
   ])
     assert.ok(allows(text), text)
   for (const text of [
-    ...[
-      '169.254.169.254',
-      '::ffff:169.254.169.254',
-      'fd00:ec2::254',
-      '100.100.100.200',
-      '127.0.0.1',
-      '0.0.0.0',
-      '::1',
-    ],
-    ...[
-      '10.96.0.1 origin.example',
-      '10.96.0.9 minio.storage.svc 80',
-      '2a00::1 api.default.svc.',
-      '2a00::1 api',
-      '2a00::7',
-    ],
+    '169.254.169.254',
+    '::ffff:169.254.169.254',
+    'fd00:ec2::254',
+    '100.100.100.200',
+    '127.0.0.1',
+    '0.0.0.0',
+    '::1',
+
+    '10.96.0.1 origin.example',
+    '10.96.0.9 minio.storage.svc 80',
+    '2a00::1 api.default.svc.',
+    '2a00::1 api',
+    '2a00::7',
   ])
     assert.ok(!allows(text), text)
   assert.deepEqual(

@@ -25,7 +25,14 @@ test('accepts only paths that resolve to a location inside the allowed directori
   assert.equal(await allowedPaths.resolveAllowedPath('new/folder'), join(downloads, 'new/folder'))
   assert.equal(await allowedPaths.resolveAllowedPath(join(downloads, 'there/film')), join(shared, 'film'))
   for (const path of [
-    ...['..', '../secret', '/etc/passwd', 'up/secret', 'up/new', 'dangling', 'dangling/x', 'a\0b'],
+    '..',
+    '../secret',
+    '/etc/passwd',
+    'up/secret',
+    'up/new',
+    'dangling',
+    'dangling/x',
+    'a\0b',
     join(top, 'downloads-of-others'),
   ])
     await assert.rejects(allowedPaths.resolveAllowedPath(path), CommandError, path)

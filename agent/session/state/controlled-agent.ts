@@ -12,8 +12,18 @@ import type {
 
 /** Commands that the control port handles itself instead of passing them to `runCommand`. */
 export type ControlPortCommandName =
-  | ('subscribe' | 'unsubscribe' | 'watch' | 'media' | 'pair' | 'devices' | 'revoke' | 'statistics')
-  | ('push-key' | 'push' | 'push-end' | 'push-test')
+  | 'subscribe'
+  | 'unsubscribe'
+  | 'watch'
+  | 'media'
+  | 'pair'
+  | 'devices'
+  | 'revoke'
+  | 'statistics'
+  | 'push-key'
+  | 'push'
+  | 'push-end'
+  | 'push-test'
 
 export type SessionCommand = Exclude<Command, { command: ControlPortCommandName }>
 

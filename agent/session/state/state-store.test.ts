@@ -27,9 +27,17 @@ test('loads a record as it was saved', async (t) => {
   const text = 'a "\\\n\u2028\u{1f600}'
   const record: TorrentRecord = {
     ...RECORD_DEFAULTS,
-    ...{ infoHash: 'a'.repeat(40), name: text, folder: `/${text}`, addedAt: Date.now(), labels: [text] },
-    ...{ uploadedBytes: Number.MAX_SAFE_INTEGER, seedingSeconds: 0.1 + 0.2, goal: { ratio: null } },
-    ...{ files: { 99999: 'skip' }, customPaths: { 0: text }, origin: { path: text, fingerprint: text } },
+    infoHash: 'a'.repeat(40),
+    name: text,
+    folder: `/${text}`,
+    addedAt: Date.now(),
+    labels: [text],
+    uploadedBytes: Number.MAX_SAFE_INTEGER,
+    seedingSeconds: 0.1 + 0.2,
+    goal: { ratio: null },
+    files: { 99999: 'skip' },
+    customPaths: { 0: text },
+    origin: { path: text, fingerprint: text },
   }
   await store.loadAll(assert.fail)
   await store.save(record)

@@ -18,8 +18,18 @@ const flag = fc.boolean()
 const transfer = fc.record({ root, path: name, copy: fc.record({ id, role, source: id }) })
 // The type makes a new field of the record a compile error here.
 const fields: Record<keyof FileRecord, fc.Arbitrary<unknown>> = {
-  ...{ root, path: name, role, id, transfer, ownedTarget: root, copyStamp: id },
-  ...{ dirty: flag, inherited: flag, differs: flag, mayWriteLinks: flag, wasDownloaded: flag },
+  root,
+  path: name,
+  role,
+  id,
+  transfer,
+  ownedTarget: root,
+  copyStamp: id,
+  dirty: flag,
+  inherited: flag,
+  differs: flag,
+  mayWriteLinks: flag,
+  wasDownloaded: flag,
 }
 const record = fc.record(fields, { requiredKeys: ['root', 'path', 'role'] }) as fc.Arbitrary<FileRecord>
 const change = fc.record({ file: fc.nat(3), record, directory: root, piece: fc.nat(2 ** 31) })

@@ -6,8 +6,24 @@ import { test } from 'node:test'
 import { quoteShellWord, quoteShellWords, skepCommand } from './shell-quote.ts'
 
 const WORDS_TO_QUOTE = [
-  ...['plain', '--data-dir=/var/lib/skep', 'with blanks', "it's", '"both" \'sorts\'', '', '$HOME', '`id`'],
-  ...['a\\b', '*', '~', '[::1]:5560', '!x', 'a;b|c&d', '<in>', '#no', 'ümlaut', '\t'],
+  'plain',
+  '--data-dir=/var/lib/skep',
+  'with blanks',
+  "it's",
+  '"both" \'sorts\'',
+  '',
+  '$HOME',
+  '`id`',
+  'a\\b',
+  '*',
+  '~',
+  '[::1]:5560',
+  '!x',
+  'a;b|c&d',
+  '<in>',
+  '#no',
+  'ümlaut',
+  '\t',
 ]
 
 test('a shell parses the quoted words back unchanged, including spaces and quotes', {

@@ -120,14 +120,14 @@ function signCertificate(
     derExtension(OID_SUBJECT_KEY_ID, false, derElement(0x04, keyIdentifier(publicKey))),
   ]
   const content = derSequence(
-    ...[
-      derElement(0xa0, derInteger(Buffer.of(2))),
-      derInteger(serial),
-      algorithm,
-      issuer,
-      derSequence(...validity.map(derTime)),
-    ],
-    ...[subject, spki, derElement(0xa3, derSequence(...all))],
+    derElement(0xa0, derInteger(Buffer.of(2))),
+    derInteger(serial),
+    algorithm,
+    issuer,
+    derSequence(...validity.map(derTime)),
+    subject,
+    spki,
+    derElement(0xa3, derSequence(...all)),
   )
   const certificateDer = derSequence(content, algorithm, derBitString(sign('sha256', content, signingKey)))
   const cert = `-----BEGIN CERTIFICATE-----\n${certificateDer.toString('base64').replace(/.{1,64}/g, '$&\n')}-----END CERTIFICATE-----\n`

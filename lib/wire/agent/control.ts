@@ -43,7 +43,7 @@ import type { Reachability } from './reachability.ts'
  * slot. Both occur only if `Settings.queue` sets a limit. `checking` includes moving files.
  */
 export type TorrentState =
-  ('metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed') | ('queued' | 'stalled')
+  'metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed' | 'queued' | 'stalled'
 /** `skip` means that the file is not downloaded. */
 export type FilePriority = 'skip' | 'low' | 'normal' | 'high'
 /** `pin`: always connected and unchoked. `boost`: unchoked before others. `ban`: never connected. */
@@ -672,17 +672,23 @@ export type LogRow = {
   /** Unix time in milliseconds. */
   readonly at: number
   readonly kind:
-    | ('started' | 'paused' | 'metadata' | 'complete' | 'failed' | 'moved' | 'conflict')
-    | ('queued' | 'goal-reached' | 'hook-error')
-    | (
-        | 'disk-error'
-        | 'disk-ready'
-        | 'hash-failed'
-        | 'banned'
-        | 'tracker-working'
-        | 'tracker-error'
-        | 'source-error'
-      )
+    | 'started'
+    | 'paused'
+    | 'metadata'
+    | 'complete'
+    | 'failed'
+    | 'moved'
+    | 'conflict'
+    | 'queued'
+    | 'goal-reached'
+    | 'hook-error'
+    | 'disk-error'
+    | 'disk-ready'
+    | 'hash-failed'
+    | 'banned'
+    | 'tracker-working'
+    | 'tracker-error'
+    | 'source-error'
   /** Details, which may include untrusted text, or empty. */
   readonly detail: string
 }

@@ -25,8 +25,14 @@ test('removes passkeys from the path, query and user info, and changes nothing e
     assert.equal(skepPasskeyOf(personal), passkey, personal)
   }
   for (const url of [
-    ...['udp://t.example:6969/announce', 'https://t.example/announce?t=5', 'http://t.example/t/x/announce'],
-    ...['wss://t.example/#t', 'no URL', '', 'http://t.example/announce?', `http://t.example/x${PASSKEY}/a`],
+    'udp://t.example:6969/announce',
+    'https://t.example/announce?t=5',
+    'http://t.example/t/x/announce',
+    'wss://t.example/#t',
+    'no URL',
+    '',
+    'http://t.example/announce?',
+    `http://t.example/x${PASSKEY}/a`,
   ])
     assert.deepEqual([publicUrl(url), skepPasskeyOf(url)], [url, null])
 })

@@ -46,7 +46,13 @@ test('treats left=0 as a seeder and an unknown `left` as a leecher', () => {
   const seeds = (left: unknown): unknown =>
     (readAsRequest({ ...announceMessage, left }) as { seeder?: boolean }).seeder
   assert.deepEqual([0, '0', null, undefined, '', 1, 'x'].map(seeds), [
-    ...[true, true, false, false, false, false, false],
+    true,
+    true,
+    false,
+    false,
+    false,
+    false,
+    false,
   ])
 })
 

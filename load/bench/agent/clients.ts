@@ -93,8 +93,14 @@ async function findWebTorrent(): Promise<Driver> {
   const packages = await webTorrentPackages()
   return {
     buildCommandLine: ({ contentDir, port, isSeeder, torrentSources }) => [
-      ...['env', `WEBTORRENT=${packages}`, process.execPath, join(import.meta.dirname, 'webtorrent-peer.ts')],
-      ...[contentDir, String(port), isSeeder ? 'seed' : 'leech', ...torrentSources],
+      'env',
+      `WEBTORRENT=${packages}`,
+      process.execPath,
+      join(import.meta.dirname, 'webtorrent-peer.ts'),
+      contentDir,
+      String(port),
+      isSeeder ? 'seed' : 'leech',
+      ...torrentSources,
     ],
   }
 }
@@ -103,11 +109,23 @@ async function findAria2(): Promise<Driver> {
   if (!hasProgram('aria2c')) throw new Error('aria2c is not installed (Debian: apt-get install aria2)')
   return {
     buildCommandLine: ({ contentDir, address, port, isSeeder, torrentSources }) => [
-      ...['aria2c', '--no-conf', '--enable-dht=false', '--enable-dht6=false', '--bt-enable-lpd=false'],
-      ...['--enable-peer-exchange=false', '--disable-ipv6', '--file-allocation=none', '--seed-ratio=0.0'],
-      ...['--show-console-readout=false', '--summary-interval=0', '--console-log-level=warn'],
-      ...[`--listen-port=${port}`, `--interface=${address}`, `--dir=${contentDir}`],
-      ...['--max-concurrent-downloads=2000', '--max-overall-upload-limit=0'],
+      'aria2c',
+      '--no-conf',
+      '--enable-dht=false',
+      '--enable-dht6=false',
+      '--bt-enable-lpd=false',
+      '--enable-peer-exchange=false',
+      '--disable-ipv6',
+      '--file-allocation=none',
+      '--seed-ratio=0.0',
+      '--show-console-readout=false',
+      '--summary-interval=0',
+      '--console-log-level=warn',
+      `--listen-port=${port}`,
+      `--interface=${address}`,
+      `--dir=${contentDir}`,
+      '--max-concurrent-downloads=2000',
+      '--max-overall-upload-limit=0',
       ...(isSeeder ? ['--bt-seed-unverified=true', '--check-integrity=false'] : []),
       ...torrentSources,
     ],
@@ -121,11 +139,23 @@ async function findAnacrolix(): Promise<Driver> {
     completionLogText: 'downloaded ALL the torrents',
     // This client stores files in its working directory.
     buildCommandLine: ({ contentDir, address, port, torrentSources }) => [
-      ...['env', `--chdir=${contentDir}`, program, 'download', `--addr=${address}:${port}`, '--seed'],
-      ...['--no-dht', '--no-pex', '--no-utp-peers', '--no-ipv6', '--no-webtorrent', '--no-port-forward'],
+      'env',
+      `--chdir=${contentDir}`,
+      program,
+      'download',
+      `--addr=${address}:${port}`,
+      '--seed',
+      '--no-dht',
+      '--no-pex',
+      '--no-utp-peers',
+      '--no-ipv6',
+      '--no-webtorrent',
+      '--no-port-forward',
       // With the default limit, an anacrolix seeder rejects most requests from anacrolix leechers, and the
       // rate drops to about 0.2 MB/s.
-      ...['--no-progress', '--max-alloc-peer-request-data-per-conn=64MB', ...torrentSources],
+      '--no-progress',
+      '--max-alloc-peer-request-data-per-conn=64MB',
+      ...torrentSources,
     ],
   }
 }
@@ -136,9 +166,23 @@ async function findRqbit(): Promise<Driver> {
   return {
     completionLogText: 'torrent finished downloading',
     buildCommandLine: ({ contentDir, address, port, torrentSources }) => [
-      ...[program, '--disable-dht', '--disable-lsd', '--disable-upnp-port-forward', '--ipv4-only'],
-      ...['--listen-ip', address, '--listen-port', String(port), '--peer-limit', '500'],
-      ...['download', '--disable-http-api', '--overwrite', '--output-folder', contentDir, ...torrentSources],
+      program,
+      '--disable-dht',
+      '--disable-lsd',
+      '--disable-upnp-port-forward',
+      '--ipv4-only',
+      '--listen-ip',
+      address,
+      '--listen-port',
+      String(port),
+      '--peer-limit',
+      '500',
+      'download',
+      '--disable-http-api',
+      '--overwrite',
+      '--output-folder',
+      contentDir,
+      ...torrentSources,
     ],
   }
 }

@@ -178,8 +178,15 @@ async function runK6(
   settings: Record<string, string>,
 ): Promise<number> {
   const args = [
-    ...['run', '--quiet', '--address', '', '--summary-export', exported],
-    ...['--summary-trend-stats', 'avg,min,med,max,p(90),p(99)', script],
+    'run',
+    '--quiet',
+    '--address',
+    '',
+    '--summary-export',
+    exported,
+    '--summary-trend-stats',
+    'avg,min,med,max,p(90),p(99)',
+    script,
   ]
   const child = spawn(k6, args, { stdio: 'inherit', env: { ...process.env, ...settings } })
   const kill = (signal: NodeJS.Signals) => (): void => void child.kill(signal)

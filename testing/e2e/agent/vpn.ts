@@ -37,8 +37,19 @@ function startAgentWith(fixture: Fixture, services: Services, ...flags: string[]
   return fixture.startAgent('agent', AGENT_HOST, {
     commandPrefix: withEtcFiles(fixture.folder, { 'resolv.conf': `nameserver ${HUB_IPV4_ADDRESS}` }),
     extraFlags: [
-      ...['--dht', 'on', '--dht-bootstrap', `seeder.test:${PEER_PORT}`, '--lsd', 'on', '--ca', caFile],
-      ...['--tracker', httpTrackerUrl, '--push-services', origin, ...flags],
+      '--dht',
+      'on',
+      '--dht-bootstrap',
+      `seeder.test:${PEER_PORT}`,
+      '--lsd',
+      'on',
+      '--ca',
+      caFile,
+      '--tracker',
+      httpTrackerUrl,
+      '--push-services',
+      origin,
+      ...flags,
     ],
   })
 }
@@ -48,8 +59,16 @@ async function startSeeder(fixture: Fixture, { udpTrackerUrl, tracker }: Service
   const seeder = await fixture.startAgent('seeder', SEEDER_HOST, {
     commandPrefix: withEtcFiles(fixture.folder, { 'resolv.conf': '' }),
     extraFlags: [
-      ...['--dht', 'on', '--dht-bootstrap', '127.0.0.1:9', '--lsd', 'off'],
-      ...['--share-dir', fixture.folder, '--tracker', tracker.udpUrl],
+      '--dht',
+      'on',
+      '--dht-bootstrap',
+      '127.0.0.1:9',
+      '--lsd',
+      'off',
+      '--share-dir',
+      fixture.folder,
+      '--tracker',
+      tracker.udpUrl,
     ],
   })
   const torrents: SharedTorrent[] = []

@@ -277,8 +277,12 @@ export async function runPrivateSiteScenarios(suite: Suite, seed: number, minute
   mkdirSync(join(folder, 'backups'), { recursive: true })
   const cluster = await Replicas.startLocal(folder, 3, {
     extraFlags: [
-      ...['--memory=64MiB', '--passkeys=required', '--snapshot-log-size=1MiB'],
-      ...[`--backup-dir=${join(folder, 'backups')}`, '--backup-interval=1m', '--backup-credentials=on'],
+      '--memory=64MiB',
+      '--passkeys=required',
+      '--snapshot-log-size=1MiB',
+      `--backup-dir=${join(folder, 'backups')}`,
+      '--backup-interval=1m',
+      '--backup-credentials=on',
     ],
   })
   try {

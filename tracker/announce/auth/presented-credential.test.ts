@@ -58,21 +58,22 @@ test('the secret of a client key depends on the salt, and an unsalted secret sta
 
 test('parses a passkey from the path or query in UDP URL data', () => {
   for (const url of [
-    ...[
-      `/announce?t=${PASSKEY_TEXT}`,
-      `/t/${PASSKEY_TEXT}/announce`,
-      `/t/${PASSKEY_TEXT}`,
-      `/announce?x=1&t=${PASSKEY_TEXT}&key=5`,
-    ],
-    ...[`?t=${PASSKEY_TEXT}`, `/announce?tt=1&t=${PASSKEY_TEXT}`],
-    ...[`/${PASSKEY_TEXT}/announce`, `/${PASSKEY_TEXT}/announce.php?x=1`, `/announce/${PASSKEY_TEXT}`],
-    ...[
-      `/${PASSKEY_TEXT}`,
-      `/${PASSKEY_TEXT}/`,
-      `/${PASSKEY_TEXT}?x=1`,
-      `/${'x'.repeat(20)}?t=${PASSKEY_TEXT}`,
-    ],
-    ...[`/announce.php?passkey=${PASSKEY_TEXT}`, `/x/announce?passkey=${PASSKEY_TEXT}`],
+    `/announce?t=${PASSKEY_TEXT}`,
+    `/t/${PASSKEY_TEXT}/announce`,
+    `/t/${PASSKEY_TEXT}`,
+    `/announce?x=1&t=${PASSKEY_TEXT}&key=5`,
+    `?t=${PASSKEY_TEXT}`,
+    `/announce?tt=1&t=${PASSKEY_TEXT}`,
+    `/${PASSKEY_TEXT}/announce`,
+    `/${PASSKEY_TEXT}/announce.php?x=1`,
+    `/announce/${PASSKEY_TEXT}`,
+
+    `/${PASSKEY_TEXT}`,
+    `/${PASSKEY_TEXT}/`,
+    `/${PASSKEY_TEXT}?x=1`,
+    `/${'x'.repeat(20)}?t=${PASSKEY_TEXT}`,
+    `/announce.php?passkey=${PASSKEY_TEXT}`,
+    `/x/announce?passkey=${PASSKEY_TEXT}`,
   ]) {
     const credential = credentialFromUrlData(url)
     assert.deepEqual(
@@ -98,8 +99,12 @@ test('parses a passkey from the path or query in UDP URL data', () => {
   ])
     assert.equal(credentialFromUrlData(url).kind, NO_CREDENTIAL, url)
   for (const url of [
-    ...['/announce?t=', `/announce?t=${'A'.repeat(65)}`, '/announce?passkey=1234567', '/t//announce'],
-    ...[`/announce?t=${PASSKEY_TEXT.slice(0, 26)}+`, `/announce?t=é${PASSKEY_TEXT.slice(1)}`],
+    '/announce?t=',
+    `/announce?t=${'A'.repeat(65)}`,
+    '/announce?passkey=1234567',
+    '/t//announce',
+    `/announce?t=${PASSKEY_TEXT.slice(0, 26)}+`,
+    `/announce?t=é${PASSKEY_TEXT.slice(1)}`,
   ])
     assert.equal(credentialFromUrlData(url).kind, MALFORMED_CREDENTIAL, url)
 })

@@ -149,7 +149,15 @@ const describeMember = (m: Member, leader: bigint): string[] => [
 ]
 
 const MEMBER_COLUMN_TITLES = [
-  ...(['ID', 'name', 'role', 'address', 'lag', 'last contact', 'connection', 'disk', 'version'] as const),
+  'ID',
+  'name',
+  'role',
+  'address',
+  'lag',
+  'last contact',
+  'connection',
+  'disk',
+  'version',
   'member ID',
 ] as const
 

@@ -46,13 +46,12 @@ export async function loadSubcommands(name?: string): Promise<CtlSubcommand[]> {
 /** Returns the subcommands and flags of `skep ctl`, for shell completion. */
 export const ctlShellCompletions = async (): Promise<string[]> => [
   ...(await loadSubcommands()).map(({ name }) => name),
-  ...[
-    '--json',
-    '--token-file',
-    '--ca',
-    '--fallback',
-    ...CONNECTION_CONFIG_KEYS.map((key) => `--${OPTIONS[key].flag}`),
-  ],
+
+  '--json',
+  '--token-file',
+  '--ca',
+  '--fallback',
+  ...CONNECTION_CONFIG_KEYS.map((key) => `--${OPTIONS[key].flag}`),
 ]
 
 export async function ctlCommand(args: string[], io = PROCESS_IO): Promise<number> {

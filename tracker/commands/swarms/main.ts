@@ -16,8 +16,21 @@ import { showSwarm } from './show.ts'
 
 /** Subcommands and flags for shell completion. */
 export const SWARMS_SHELL_COMPLETIONS = [
-  ...['list', 'show', 'register', '--json', '--watch', '--filter', '--sort', '--reverse', '--limit'],
-  ...['--http', '--token-file', '--data-dir', '--port', '--passkey', '--replace'],
+  'list',
+  'show',
+  'register',
+  '--json',
+  '--watch',
+  '--filter',
+  '--sort',
+  '--reverse',
+  '--limit',
+  '--http',
+  '--token-file',
+  '--data-dir',
+  '--port',
+  '--passkey',
+  '--replace',
 ]
 
 type SwarmsSubcommand = Subcommand<SwarmsContext & { readonly connection: TrackerConnection }>

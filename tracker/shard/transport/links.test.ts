@@ -45,7 +45,10 @@ async function startReplica(
     routes,
     isServing: () => state.isServing,
     onChannel: (address, channel) => channels.accept(address, channel),
-    ...{ onRequests: () => {}, onResponses: () => {}, onLinkLost: () => {}, onLinksChecked: () => {} },
+    onRequests: () => {},
+    onResponses: () => {},
+    onLinkLost: () => {},
+    onLinksChecked: () => {},
   })
   const channels: ShardChannels = new ShardChannels(links.route)
   transport.acceptShardLink = links.accept

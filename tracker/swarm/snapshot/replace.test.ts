@@ -321,7 +321,11 @@ test('the validator never throws on corrupted chunks, and the chunks that it acc
     )
     for (let n = random.below(4); n > 0 && altered.length > 0; n--)
       altered[random.below(random.chance(0.5) ? 40 : altered.length) % altered.length] = random.pick([
-        ...[0, 1, -1, 2 ** 31 - 1, random.nextUint32()],
+        0,
+        1,
+        -1,
+        2 ** 31 - 1,
+        random.nextUint32(),
       ])
     const error = new RestoreChunkValidator().validate(altered)
     if (error !== null) errors++

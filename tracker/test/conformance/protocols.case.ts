@@ -62,8 +62,13 @@ export type Protocol = {
 }
 
 const URL_FORMS = [
-  ...['/t/KEY/NAME', '/NAME?x=1&t=KEY', '/KEY/NAME', '/NAME/KEY'],
-  ...['/KEY/NAME.php', '/NAME?passkey=KEY', '/NAME.php?passkey=KEY'],
+  '/t/KEY/NAME',
+  '/NAME?x=1&t=KEY',
+  '/KEY/NAME',
+  '/NAME/KEY',
+  '/KEY/NAME.php',
+  '/NAME?passkey=KEY',
+  '/NAME.php?passkey=KEY',
 ]
 /** Marks a form that is sent with a header field that only the general HTTP parser accepts. */
 const SLOW_PATH = ' on the slow path'

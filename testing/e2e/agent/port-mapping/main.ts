@@ -116,17 +116,14 @@ const mapsAndReleases = (protocol: MiniupnpdOptions['protocol'], name: string) =
 async function announcesGrantedPort(f: Fixture): Promise<void> {
   await f.startRouter('all', DENY_LISTEN_PORT)
   const { program } = startTracker({
-    ...{
-      dataDir: join(f.folder, 'tracker'),
-      log: join(f.folder, 'tracker.log'),
-      udpPort: 6969,
-      httpPort: 80,
-    },
-    ...{
-      hosts: [INTERNET_ADDRESS],
-      commandPrefix: f.network.internet,
-      extraFlags: ['--memory=16MiB', '--udp-workers=1'],
-    },
+    dataDir: join(f.folder, 'tracker'),
+    log: join(f.folder, 'tracker.log'),
+    udpPort: 6969,
+    httpPort: 80,
+
+    hosts: [INTERNET_ADDRESS],
+    commandPrefix: f.network.internet,
+    extraFlags: ['--memory=16MiB', '--udp-workers=1'],
   })
   f.cleanups.push(() => program.kill('SIGKILL'))
   await program.until('the tracker is ready', TIMEOUT_MS, () => httpGet(`http://${INTERNET_ADDRESS}/readyz`))

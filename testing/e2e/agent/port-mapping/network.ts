@@ -26,8 +26,10 @@ export async function buildHomeNetwork(): Promise<HomeNetwork> {
   configure(
     routerPid,
     `link add wan type veth peer name eth0 netns ${internetPid}`,
-    ...[`addr add ${routerAddress}/24 dev lan`, 'link set lan up'],
-    ...[`addr add ${EXTERNAL_ADDRESS}/24 dev wan`, 'link set wan up'],
+    `addr add ${routerAddress}/24 dev lan`,
+    'link set lan up',
+    `addr add ${EXTERNAL_ADDRESS}/24 dev wan`,
+    'link set wan up',
   )
   configure(internetPid, `addr add ${INTERNET_ADDRESS}/24 dev eth0`, 'link set eth0 up')
   configure(

@@ -20,9 +20,15 @@ async function inject(library: Library, torrent: TestTorrent, tracker: string): 
     linkSync(join(downloads, path), join(savepath, path))
   }
   await library.add(torrent, {
-    ...{ savepath, downloadPath: savepath, autoTMM: false, contentLayout: 'Original' },
-    ...{ category: 'cross-seed-link', tags: 'cross-seed' },
-    ...{ skip_checking: true, paused: false, stopped: false },
+    savepath,
+    downloadPath: savepath,
+    autoTMM: false,
+    contentLayout: 'Original',
+    category: 'cross-seed-link',
+    tags: 'cross-seed',
+    skip_checking: true,
+    paused: false,
+    stopped: false,
   })
 }
 

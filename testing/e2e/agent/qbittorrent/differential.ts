@@ -12,16 +12,24 @@ import { type ApiServer, type Json, TIMEOUT_MS } from './servers.ts'
 
 /** The fields of `torrents/info` that Sonarr and cross-seed read, without those that depend on timing. */
 const ROW_FIELDS = [
-  ...['hash', 'name', 'size', 'total_size', 'progress', 'amount_left', 'eta', 'state', 'category', 'tags'],
-  ...[
-    'save_path',
-    'content_path',
-    'ratio_limit',
-    'seeding_time_limit',
-    'infohash_v1',
-    'infohash_v2',
-    'auto_tmm',
-  ],
+  'hash',
+  'name',
+  'size',
+  'total_size',
+  'progress',
+  'amount_left',
+  'eta',
+  'state',
+  'category',
+  'tags',
+
+  'save_path',
+  'content_path',
+  'ratio_limit',
+  'seeding_time_limit',
+  'infohash_v1',
+  'infohash_v2',
+  'auto_tmm',
 ]
 const PREFERENCES = [
   'save_path',

@@ -125,8 +125,12 @@ export async function launchChromium(packages: string, program: string): Promise
   const browser = await chromium.launch({
     executablePath: program,
     args: [
-      ...['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking'],
-      ...['--disable-component-update', '--disable-sync'],
+      '--disable-gpu',
+      '--disable-quic',
+      '--no-first-run',
+      '--disable-background-networking',
+      '--disable-component-update',
+      '--disable-sync',
       // Expose real local addresses. There is no mDNS responder here to resolve the .local names that would
       // hide them.
       '--disable-features=WebRtcHideLocalIpsWithMdns',

@@ -76,8 +76,11 @@ export function rpcTargets(): FuzzTarget[] {
   for (let n = 0; n < 5; n++) context.announcePeer(n, 1, 'seeder')
   const pages = new Paginator(context.store, 'fuzz')
   const schemas = [
-    ...[AnnounceRequestSchema, ScrapeRequestSchema, PublishRequestSchema],
-    ...[ListSwarmsRequestSchema, WatchSwarmsRequestSchema],
+    AnnounceRequestSchema,
+    ScrapeRequestSchema,
+    PublishRequestSchema,
+    ListSwarmsRequestSchema,
+    WatchSwarmsRequestSchema,
   ]
   const validators = new Map(schemas.map((schema) => [schema, compileValidator(schema)]))
   /** Checks that the validator can evaluate every message that the decoder accepts. */

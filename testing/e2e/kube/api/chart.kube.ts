@@ -470,7 +470,9 @@ describe('Helm chart', () => {
 
   test('on OpenShift no pod sets a user ID, and purgeOnDelete keeps the operator on uninstall', async () => {
     const all = await renderManifests(
-      ...['--api-versions', 'security.openshift.io/v1', '--is-upgrade'],
+      '--api-versions',
+      'security.openshift.io/v1',
+      '--is-upgrade',
       ...toSetFlags({ 'agents.replicas': 1, 'cluster.purgeOnDelete': true }),
     )
     assert.doesNotMatch(JSON.stringify(all.filter((o) => o.kind !== 'ConfigMap')), /runAsUser|fsGroup/)

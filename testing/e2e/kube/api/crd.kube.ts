@@ -110,20 +110,17 @@ describe('a real API server', async () => {
     for (const helm of [server.tools.helm3, server.tools.helm4]) {
       const upgrade = (name: string) =>
         runProgram([
-          ...[
-            helm,
-            'template',
-            CHART_DIR,
-            '--is-upgrade',
-            '--dry-run=server',
-            '--kubeconfig',
-            server.kubeconfig,
-          ],
-          ...[
-            '--kube-version=1.35.0',
-            '--set',
-            `image.repository=registry.example/skep,cluster.name=${name}`,
-          ],
+          helm,
+          'template',
+          CHART_DIR,
+          '--is-upgrade',
+          '--dry-run=server',
+          '--kubeconfig',
+          server.kubeconfig,
+
+          '--kube-version=1.35.0',
+          '--set',
+          `image.repository=registry.example/skep,cluster.name=${name}`,
         ])
       const current = await upgrade('new')
       assert.equal(current.code, 0, current.err)

@@ -88,8 +88,20 @@ class LanFixture {
       udpPort: 6969,
       httpPort: 8168,
       extraFlags: [
-        ...['--name', 'r9', '--network-key-file', keyFile, '--join', join, '--memory', '64MiB'],
-        ...['--replica-address', `${address4}:5560`, '--control-host', address4, '--control-port', '8169'],
+        '--name',
+        'r9',
+        '--network-key-file',
+        keyFile,
+        '--join',
+        join,
+        '--memory',
+        '64MiB',
+        '--replica-address',
+        `${address4}:5560`,
+        '--control-host',
+        address4,
+        '--control-port',
+        '8169',
       ],
     })
     this.sidecars.set('r9', program)

@@ -57,11 +57,17 @@ const moduleUrlPath = (specifier: string, from?: string): string =>
 async function importMap(): Promise<string> {
   const web = join(await installNpmPackages(), 'node_modules/@connectrpc/connect-web/dist/esm/index.js')
   const names = [
-    ...['@bufbuild/protobuf', '@bufbuild/protobuf/codegenv2', '@bufbuild/protobuf/wkt'],
-    ...['@bufbuild/protobuf/wire', '@bufbuild/protobuf/reflect'],
-    ...['@bufbuild/protovalidate/gen/buf/validate/validate_pb.js'],
-    ...['@connectrpc/connect', '@connectrpc/connect/protocol', '@connectrpc/connect/protocol-connect'],
-    ...['@connectrpc/connect/protocol-grpc', '@connectrpc/connect/protocol-grpc-web'],
+    '@bufbuild/protobuf',
+    '@bufbuild/protobuf/codegenv2',
+    '@bufbuild/protobuf/wkt',
+    '@bufbuild/protobuf/wire',
+    '@bufbuild/protobuf/reflect',
+    '@bufbuild/protovalidate/gen/buf/validate/validate_pb.js',
+    '@connectrpc/connect',
+    '@connectrpc/connect/protocol',
+    '@connectrpc/connect/protocol-connect',
+    '@connectrpc/connect/protocol-grpc',
+    '@connectrpc/connect/protocol-grpc-web',
     '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js',
   ]
   const imports = Object.fromEntries(names.map((name) => [name, moduleUrlPath(name)]))

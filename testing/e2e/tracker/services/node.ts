@@ -60,7 +60,10 @@ async function testPlainJson(url: string): Promise<StepResult> {
     const { swarms } = await post('Scrape', { infoHashes: [infoHash] })
     const got = JSON.stringify([peers, seeders, leechers, completed, swarms])
     const wanted = JSON.stringify([
-      ...[[{ address: '127.0.0.1', port: 4001 }], 1, 1, 0],
+      [{ address: '127.0.0.1', port: 4001 }],
+      1,
+      1,
+      0,
       [{ infoHash: base64, seeders: 1, leechers: 1, completed: 0 }],
     ])
     return { name, failure: got === wanted ? null : `${got} instead of ${wanted}` }
