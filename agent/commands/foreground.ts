@@ -68,28 +68,28 @@ export function agentOptionsOf(command: Command): AgentOptions {
 
 /** Standard error: messages, and below them one line of progress that is redrawn on a terminal. */
 export class StatusLine {
-  readonly #isQuiet: boolean
-  #text = ''
-  #printedAtMs = performance.now()
+  private readonly isQuiet: boolean
+  private text = ''
+  private printedAtMs = performance.now()
 
   constructor(isQuiet: boolean) {
-    this.#isQuiet = isQuiet
+    this.isQuiet = isQuiet
   }
 
   show(text: string): void {
     const { stderr } = process
-    if (this.#isQuiet || text === this.#text) return
+    if (this.isQuiet || text === this.text) return
     if (stderr.isTTY) stderr.write(`\r${truncateToColumns(text, (stderr.columns || 80) - 1)}\x1b[K`)
-    else if (performance.now() - this.#printedAtMs < LOG_INTERVAL_MS) return
+    else if (performance.now() - this.printedAtMs < LOG_INTERVAL_MS) return
     else stderr.write(`${text}\n`)
-    this.#text = text
-    this.#printedAtMs = performance.now()
+    this.text = text
+    this.printedAtMs = performance.now()
   }
 
   /** Removes the progress, and prints `lines` in its place. */
   print(...lines: string[]): void {
-    this.show(process.stderr.isTTY ? '' : this.#text)
-    if (!this.#isQuiet) for (const line of lines) process.stderr.write(`${line}\n`)
+    this.show(process.stderr.isTTY ? '' : this.text)
+    if (!this.isQuiet) for (const line of lines) process.stderr.write(`${line}\n`)
   }
 }
 

@@ -28,24 +28,24 @@ export type GuardOptions = {
 export class ReconcileGuard {
   /** Why the CRDs are outdated, '' if they are current, or null before the first check. */
   crdError: string | null = null
-  readonly #options: GuardOptions
+  private readonly options: GuardOptions
 
   constructor(options: GuardOptions) {
-    this.#options = options
+    this.options = options
   }
 
   /** Updates and returns `crdError`. Rejects if the OpenAPI document cannot be read. */
   async checkCrds(): Promise<string> {
-    const document = await this.#options.kube.request({ method: 'GET', path: OPENAPI_PATH })
+    const document = await this.options.kube.request({ method: 'GET', path: OPENAPI_PATH })
     const error = whyCrdsAreOutdated(document as OpenApiDocument)
-    if (error !== this.crdError) this.#options.onCrdErrorChange(error)
+    if (error !== this.crdError) this.options.onCrdErrorChange(error)
     this.crdError = error
     return error
   }
 
   /** Returns null if the resource may be reconciled now, and otherwise the delay in ms until the next try. */
   async delayBeforeReconcile(kind: WatchedKind, namespace: string, name: string): Promise<number | null> {
-    const { api } = this.#options
+    const { api } = this.options
     const resource: KubeObject | null = api.getCached(kind, namespace, name)
     if (resource === null) return null
     const wereCrdsCurrent = this.crdError === ''
@@ -65,17 +65,17 @@ export class ReconcileGuard {
       return RECHECK_INTERVAL_MS
     }
     if (!wereCrdsCurrent || live === null) return CATCH_UP_MS
-    if ([live, cluster].some((object) => object !== null && !this.#syncCachedSpec(object))) return CATCH_UP_MS
-    return cluster === null ? null : await this.#delayUntilOwned(cluster)
+    if ([live, cluster].some((object) => object !== null && !this.syncCachedSpec(object))) return CATCH_UP_MS
+    return cluster === null ? null : await this.delayUntilOwned(cluster)
   }
 
   /**
    * Returns true if the cache has the spec of `live`. A CRD change hides or reveals fields without a watch
    * event, so a cached spec of the same generation is corrected here.
    */
-  #syncCachedSpec(live: KubeObject): boolean {
+  private syncCachedSpec(live: KubeObject): boolean {
     const { namespace = '', name, generation } = live.metadata
-    for (const cache of this.#options.api.watchCaches) {
+    for (const cache of this.options.api.watchCaches) {
       const cached = cache.target.kind === live.kind ? cache.get(namespace, name) : null
       if (cached === null) continue
       if (isDeepStrictEqual(cached.spec, live.spec)) return true
@@ -84,12 +84,12 @@ export class ReconcileGuard {
     return false
   }
 
-  async #delayUntilOwned(cluster: TrackerCluster): Promise<number | null> {
-    const { api, identity, takesOver } = this.#options
+  private async delayUntilOwned(cluster: TrackerCluster): Promise<number | null> {
+    const { api, identity, takesOver } = this.options
     const action = ownershipAction(cluster, identity)
     if (action === 'reconcile') return null
     if (action === 'ignore') return RECHECK_INTERVAL_MS
-    if (action === 'claim-if-gone' && !(takesOver && (await this.#isGone(cluster.status!.operator!))))
+    if (action === 'claim-if-gone' && !(takesOver && (await this.isGone(cluster.status!.operator!))))
       return RECHECK_INTERVAL_MS
     // The resource version is a precondition, so only one of several claims succeeds.
     await api.putStatus(cluster, { ...cluster.status, operator: identity })
@@ -98,10 +98,10 @@ export class ReconcileGuard {
     return CATCH_UP_MS
   }
 
-  async #isGone(operator: string): Promise<boolean> {
+  private async isGone(operator: string): Promise<boolean> {
     const [namespace = '', name] = operator.split('/')
     try {
-      const lease = await getObjectOrNull(this.#options.kube, apiPathOf('Lease', namespace, name))
+      const lease = await getObjectOrNull(this.options.kube, apiPathOf('Lease', namespace, name))
       return isOperatorGone(lease?.spec?.renewTime as string | undefined, Date.now())
     } catch (error) {
       // A namespace-scoped operator cannot read Leases in other namespaces.

@@ -43,18 +43,18 @@ export class WatchCache {
   readonly target: WatchTarget
   /** Numbers of watches started, lists and errors, for metrics. */
   readonly counts = { watches: 0, lists: 0, errors: 0 }
-  readonly #firstSync = Promise.withResolvers<void>()
-  readonly whenSynced = this.#firstSync.promise
-  readonly #kube: Pick<KubeClient, 'request' | 'streamLines'>
-  readonly #clock: Clock
-  readonly #onChange: (change: CacheChange) => void
-  readonly #onError: (message: string) => void
-  readonly #objects = new Map<string, KubeObject>()
-  #hasCompletedInitialList = false
-  #lastContactMs: number
-  #lastAttemptMs: number
+  private readonly firstSync = Promise.withResolvers<void>()
+  readonly whenSynced = this.firstSync.promise
+  private readonly kube: Pick<KubeClient, 'request' | 'streamLines'>
+  private readonly clock: Clock
+  private readonly onChange: (change: CacheChange) => void
+  private readonly onError: (message: string) => void
+  private readonly objects = new Map<string, KubeObject>()
+  private hasCompletedInitialList = false
+  private lastContactMs: number
+  private lastAttemptMs: number
   /** Resource version to watch from. Null if a list is needed first. */
-  #resourceVersion: string | null = null
+  private resourceVersion: string | null = null
 
   constructor(
     kube: Pick<KubeClient, 'request' | 'streamLines'>,
@@ -63,40 +63,40 @@ export class WatchCache {
     onChange: (change: CacheChange) => void,
     onError: (message: string) => void,
   ) {
-    this.#kube = kube
+    this.kube = kube
     this.target = target
-    this.#clock = clock
-    this.#onChange = onChange
-    this.#onError = onError
-    this.#lastContactMs = this.#lastAttemptMs = clock.nowMs()
+    this.clock = clock
+    this.onChange = onChange
+    this.onError = onError
+    this.lastContactMs = this.lastAttemptMs = clock.nowMs()
   }
 
   get(namespace: string, name: string): KubeObject | null {
-    return this.#objects.get(`${namespace}/${name}`) ?? null
+    return this.objects.get(`${namespace}/${name}`) ?? null
   }
 
   /** Replaces a cached object without a notification. */
   replace(object: KubeObject): void {
-    this.#objects.set(namespacedNameOf(object), object)
+    this.objects.set(namespacedNameOf(object), object)
   }
 
   allObjects(): Iterable<KubeObject> {
-    return this.#objects.values()
+    return this.objects.values()
   }
 
   /** True once the initial list has completed. */
   hasSynced(): boolean {
-    return this.#hasCompletedInitialList
+    return this.hasCompletedInitialList
   }
 
   /** Returns the milliseconds since the last contact with the server. */
   msSinceLastContact(): number {
-    return this.#clock.nowMs() - this.#lastContactMs
+    return this.clock.nowMs() - this.lastContactMs
   }
 
   /** Returns the milliseconds since the API server last responded or a watch was last attempted. */
   msSinceContactOrAttempt(): number {
-    return this.#clock.nowMs() - Math.max(this.#lastContactMs, this.#lastAttemptMs)
+    return this.clock.nowMs() - Math.max(this.lastContactMs, this.lastAttemptMs)
   }
 
   /** Lists and watches objects to keep the cache current, until the signal is aborted. Never rejects. */
@@ -104,55 +104,55 @@ export class WatchCache {
     let failures = 0
     while (!signal.aborted)
       try {
-        this.#lastAttemptMs = this.#clock.nowMs()
-        if (this.#resourceVersion === null) await this.#relistAllObjects()
-        await this.#watchForChanges(signal)
+        this.lastAttemptMs = this.clock.nowMs()
+        if (this.resourceVersion === null) await this.relistAllObjects()
+        await this.watchForChanges(signal)
         failures = 0
       } catch (error) {
         this.counts.errors++
         // After a connection error, resume from the same resource version. After any other error, such as
         // 410 Gone, relist to find the missed changes.
-        if (!(error instanceof ApiError) || error.code !== 0) this.#resourceVersion = null
+        if (!(error instanceof ApiError) || error.code !== 0) this.resourceVersion = null
         if (!signal.aborted)
-          this.#onError(`${this.target.kind}: ${error instanceof Error ? error.message : String(error)}`)
+          this.onError(`${this.target.kind}: ${error instanceof Error ? error.message : String(error)}`)
         const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
-        await this.#clock.sleep(backoffMs * (0.5 + this.#clock.random() / 2), signal)
+        await this.clock.sleep(backoffMs * (0.5 + this.clock.random() / 2), signal)
       }
   }
 
-  async #relistAllObjects(): Promise<void> {
+  private async relistAllObjects(): Promise<void> {
     this.counts.lists++
     const { kind } = this.target
     const current = new Map<string, KubeObject>()
     let page: ListPage | undefined
     do {
-      const path = this.#collectionPathWithQuery({
+      const path = this.collectionPathWithQuery({
         limit: String(OBJECTS_PER_LIST_PAGE),
         continue: page?.metadata.continue ?? '',
       })
-      page = (await this.#kube.request({ method: 'GET', path })) as ListPage
+      page = (await this.kube.request({ method: 'GET', path })) as ListPage
       // Add `kind` and `apiVersion` to each object, because the API server omits them from list items.
       for (const item of page.items)
         current.set(namespacedNameOf(item), { ...item, kind, apiVersion: apiVersionOf(kind) })
     } while (page.metadata.continue)
-    for (const [key, object] of this.#objects) if (!current.has(key)) this.#removeObjectAndNotify(object)
+    for (const [key, object] of this.objects) if (!current.has(key)) this.removeObjectAndNotify(object)
     for (const [key, object] of current)
-      if (this.#objects.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion)
-        this.#storeObjectAndNotify(object)
-    this.#resourceVersion = page.metadata.resourceVersion
-    this.#hasCompletedInitialList = true
-    this.#firstSync.resolve()
-    this.#lastContactMs = this.#clock.nowMs()
+      if (this.objects.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion)
+        this.storeObjectAndNotify(object)
+    this.resourceVersion = page.metadata.resourceVersion
+    this.hasCompletedInitialList = true
+    this.firstSync.resolve()
+    this.lastContactMs = this.clock.nowMs()
   }
 
-  async #watchForChanges(signal: AbortSignal): Promise<void> {
+  private async watchForChanges(signal: AbortSignal): Promise<void> {
     this.counts.watches++
-    const clock = this.#clock
+    const clock = this.clock
     const stop = new AbortController()
     const end = AbortSignal.any([signal, stop.signal])
     let lineMs = clock.nowMs()
     const onContact = (): void => {
-      lineMs = this.#lastContactMs = clock.nowMs()
+      lineMs = this.lastContactMs = clock.nowMs()
     }
     const idleTimer = (async () => {
       while (!end.aborted) {
@@ -160,18 +160,18 @@ export class WatchCache {
         if (clock.nowMs() - lineMs >= WATCH_IDLE_TIMEOUT_MS) stop.abort()
       }
     })()
-    const path = this.#collectionPathWithQuery({
+    const path = this.collectionPathWithQuery({
       watch: 'true',
       allowWatchBookmarks: 'true',
-      resourceVersion: this.#resourceVersion!,
+      resourceVersion: this.resourceVersion!,
       timeoutSeconds: String(Math.round(240 + 120 * clock.random())),
     })
     let eventError: unknown = null
     try {
-      await this.#kube.streamLines(path, end, onContact, (line) => {
+      await this.kube.streamLines(path, end, onContact, (line) => {
         onContact()
         try {
-          this.#handleWatchEvent(JSON.parse(line) as WatchEvent)
+          this.handleWatchEvent(JSON.parse(line) as WatchEvent)
         } catch (error) {
           eventError = error
           stop.abort()
@@ -186,24 +186,24 @@ export class WatchCache {
     if (eventError !== null) throw eventError
   }
 
-  #handleWatchEvent({ type, object }: WatchEvent): void {
+  private handleWatchEvent({ type, object }: WatchEvent): void {
     if (type === 'ERROR') throw new ApiError(object.code ?? 0, object.message ?? 'the watch failed')
-    this.#resourceVersion = object.metadata.resourceVersion ?? this.#resourceVersion
-    if (type === 'DELETED') this.#removeObjectAndNotify(object)
-    else if (type !== 'BOOKMARK') this.#storeObjectAndNotify(object)
+    this.resourceVersion = object.metadata.resourceVersion ?? this.resourceVersion
+    if (type === 'DELETED') this.removeObjectAndNotify(object)
+    else if (type !== 'BOOKMARK') this.storeObjectAndNotify(object)
   }
 
-  #storeObjectAndNotify(object: KubeObject): void {
-    this.#objects.set(namespacedNameOf(object), object)
-    this.#onChange({ type: 'put', object })
+  private storeObjectAndNotify(object: KubeObject): void {
+    this.objects.set(namespacedNameOf(object), object)
+    this.onChange({ type: 'put', object })
   }
 
-  #removeObjectAndNotify(object: KubeObject): void {
-    if (this.#objects.delete(namespacedNameOf(object))) this.#onChange({ type: 'gone', object })
+  private removeObjectAndNotify(object: KubeObject): void {
+    if (this.objects.delete(namespacedNameOf(object))) this.onChange({ type: 'gone', object })
   }
 
   /** Returns the path of the collection with the label selector and the non-empty `parameters`. */
-  #collectionPathWithQuery(parameters: Record<string, string>): string {
+  private collectionPathWithQuery(parameters: Record<string, string>): string {
     const { kind, namespace, labelSelector } = this.target
     const query = Object.entries({ labelSelector, ...parameters }).filter(([, value]) => value !== '')
     return `${apiPathOf(kind, namespace)}?${new URLSearchParams(query)}`

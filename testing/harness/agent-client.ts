@@ -15,24 +15,27 @@ type CommandWithoutId = OmitId<CommandInput>
 type Result<C extends CommandWithoutId> = C['command'] extends keyof Results ? Results[C['command']] : null
 
 export class AgentClient {
-  readonly #socket: WebSocket
-  readonly #pendingRequests = new Map<number, { done(result: unknown): void; fail(error: Error): void }>()
-  #lastRequestId = 0
+  private readonly socket: WebSocket
+  private readonly pendingRequests = new Map<
+    number,
+    { done(result: unknown): void; fail(error: Error): void }
+  >()
+  private lastRequestId = 0
 
   private constructor(socket: WebSocket) {
-    this.#socket = socket
+    this.socket = socket
     socket.addEventListener('message', ({ data }) => {
       const message = JSON.parse(String(data)) as MessageFromAgent
       if (message.kind !== 'reply') return
-      const one = this.#pendingRequests.get(message.id)
-      this.#pendingRequests.delete(message.id)
+      const one = this.pendingRequests.get(message.id)
+      this.pendingRequests.delete(message.id)
       if ('error' in message) one?.fail(new Error(`${message.error.code}: ${message.error.message}`))
       else one?.done(message.result)
     })
     socket.addEventListener('close', ({ code }) => {
-      for (const { fail } of this.#pendingRequests.values())
+      for (const { fail } of this.pendingRequests.values())
         fail(new Error(`the agent closed the connection: ${code}`))
-      this.#pendingRequests.clear()
+      this.pendingRequests.clear()
     })
   }
 
@@ -55,11 +58,11 @@ export class AgentClient {
 
   /** Sends a command and returns its result. Rejects with the agent's error, or if the connection closes. */
   async request<C extends CommandWithoutId>(command: C): Promise<Result<C>> {
-    if (this.#socket.readyState !== WebSocket.OPEN) throw new Error('the agent has closed the connection')
-    const id = ++this.#lastRequestId
-    this.#socket.send(JSON.stringify({ ...command, id }))
+    if (this.socket.readyState !== WebSocket.OPEN) throw new Error('the agent has closed the connection')
+    const id = ++this.lastRequestId
+    this.socket.send(JSON.stringify({ ...command, id }))
     return new Promise((done, fail) =>
-      this.#pendingRequests.set(id, { done: (result) => done(result as Result<C>), fail }),
+      this.pendingRequests.set(id, { done: (result) => done(result as Result<C>), fail }),
     )
   }
 
@@ -83,6 +86,6 @@ export class AgentClient {
   }
 
   close(): void {
-    this.#socket.close()
+    this.socket.close()
   }
 }

@@ -29,11 +29,11 @@ export class Testbed {
   readonly folder = mkdtempSync(join(tmpdir(), 'skep-pwa-'))
   /** Uncaught exceptions and console errors of all pages. */
   readonly browserErrors: string[] = []
-  readonly #browser: Browser
-  readonly #cleanups: (() => unknown)[] = []
+  private readonly browser: Browser
+  private readonly cleanups: (() => unknown)[] = []
 
   constructor(browser: Browser) {
-    this.#browser = browser
+    this.browser = browser
   }
 
   /** Starts an agent without DHT and LSD, so that it knows only the peers that the test gives it. */
@@ -54,7 +54,7 @@ export class Testbed {
   }
 
   async newBrowserContext(device: Device, options: BrowserContextOptions = {}): Promise<BrowserContext> {
-    const context = await this.#browser.newContext({ ...device, ...options })
+    const context = await this.browser.newContext({ ...device, ...options })
     this.defer(() => context.close())
     context.setDefaultTimeout(30_000)
     context.on('weberror', (error) => this.browserErrors.push(String(error.error())))
@@ -74,11 +74,11 @@ export class Testbed {
 
   /** Registers a function for `close` to call. */
   defer(cleanup: () => unknown): void {
-    this.#cleanups.push(cleanup)
+    this.cleanups.push(cleanup)
   }
 
   async close(): Promise<void> {
-    await Promise.all(this.#cleanups.map((cleanup) => cleanup()))
+    await Promise.all(this.cleanups.map((cleanup) => cleanup()))
     rmSync(this.folder, { recursive: true, force: true })
   }
 }

@@ -37,18 +37,18 @@ export class PeerConnection {
   readonly state = new Map<string, number>()
   /** The remote peer's 20-byte ID. Empty until its handshake arrives. */
   remotePeerId: Buffer = Buffer.alloc(0)
-  readonly #handlers: PeerHandlers
-  #buffered: Buffer = Buffer.alloc(0)
+  private readonly handlers: PeerHandlers
+  private buffered: Buffer = Buffer.alloc(0)
 
   /** If `peerId` is null, waits for the remote handshake and replies with the same peer ID. */
   constructor(socket: Socket, target: TargetTorrent, peerId: Buffer | null, handlers: PeerHandlers) {
     this.socket = socket
     this.target = target
-    this.#handlers = handlers
+    this.handlers = handlers
     socket.setNoDelay(true)
     socket.on('error', () => {})
-    socket.on('data', (bytes: Buffer) => this.#onData(bytes))
-    if (peerId !== null) this.#sendHandshake(peerId)
+    socket.on('data', (bytes: Buffer) => this.onData(bytes))
+    if (peerId !== null) this.sendHandshake(peerId)
   }
 
   get alive(): boolean {
@@ -80,42 +80,42 @@ export class PeerConnection {
     if (this.alive) this.socket.write(bytes)
   }
 
-  #sendHandshake(peerId: Buffer): void {
+  private sendHandshake(peerId: Buffer): void {
     // Always advertise the extension protocol (BEP 10), and the Fast Extension only on request.
-    const reserved = Buffer.from([0, 0, 0, 0, 0, 0x10, 0, this.#handlers.fast ? 4 : 0])
+    const reserved = Buffer.from([0, 0, 0, 0, 0, 0x10, 0, this.handlers.fast ? 4 : 0])
     this.sendRaw(
       Buffer.concat([Buffer.from('\x13BitTorrent protocol'), reserved, this.target.infoHash, peerId]),
     )
   }
 
-  #onData(bytes: Buffer): void {
-    let rest = this.#buffered.length > 0 ? Buffer.concat([this.#buffered, bytes]) : bytes
+  private onData(bytes: Buffer): void {
+    let rest = this.buffered.length > 0 ? Buffer.concat([this.buffered, bytes]) : bytes
     if (this.remotePeerId.length === 0) {
       if (rest.length < HANDSHAKE_BYTES) {
-        this.#buffered = rest
+        this.buffered = rest
         return
       }
       this.remotePeerId = Buffer.from(rest.subarray(48, HANDSHAKE_BYTES))
       rest = rest.subarray(HANDSHAKE_BYTES)
-      if (this.socket.bytesWritten === 0) this.#sendHandshake(this.remotePeerId)
-      this.#handlers.onHandshake(this)
+      if (this.socket.bytesWritten === 0) this.sendHandshake(this.remotePeerId)
+      this.handlers.onHandshake(this)
     }
     while (rest.length >= 4) {
       const length = rest.readUInt32BE(0)
       if (length > MAX_MESSAGE_BYTES) this.socket.destroy()
       if (length > MAX_MESSAGE_BYTES || rest.length < 4 + length) break
-      if (length > 0) this.#handleMessage(rest[4]!, rest.subarray(5, 4 + length))
+      if (length > 0) this.handleMessage(rest[4]!, rest.subarray(5, 4 + length))
       rest = rest.subarray(4 + length)
     }
-    this.#buffered = Buffer.from(rest)
+    this.buffered = Buffer.from(rest)
   }
 
-  #handleMessage(id: number, body: Buffer): void {
+  private handleMessage(id: number, body: Buffer): void {
     // Record the remote peer's extension message IDs from its extended handshake (BEP 10).
     if (id === EXTENDED && body[0] === 0)
       for (const [, name = '', number] of body.toString('latin1').matchAll(/\d:(ut_\w+?)i(\d+)e/g))
         this.state.set(name, Number(number))
-    this.#handlers.message(this, id, body)
+    this.handlers.message(this, id, body)
   }
 }
 

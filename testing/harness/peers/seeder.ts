@@ -13,24 +13,24 @@ type RequestQueue = { readonly connection: PeerConnection; readonly requests: Re
 export type BlockTransform = (block: Uint8Array, number: number) => Uint8Array
 
 export class BlockServer {
-  readonly #queues = new Map<PeerConnection, RequestQueue>()
-  readonly #bytesPerSecond: number
-  readonly #transform: BlockTransform
-  #servedBlockCount = 0
+  private readonly queues = new Map<PeerConnection, RequestQueue>()
+  private readonly bytesPerSecond: number
+  private readonly transform: BlockTransform
+  private servedBlockCount = 0
 
   /** `bytesPerSecond` is the limit per connection. Infinity means unlimited. */
   constructor(bytesPerSecond: number, transform: BlockTransform = (block) => block) {
-    this.#bytesPerSecond = bytesPerSecond
-    this.#transform = transform
-    if (Number.isFinite(bytesPerSecond)) setInterval(() => this.#tick(), TICK_MS)
+    this.bytesPerSecond = bytesPerSecond
+    this.transform = transform
+    if (Number.isFinite(bytesPerSecond)) setInterval(() => this.tick(), TICK_MS)
   }
 
   request(connection: PeerConnection, body: Buffer): void {
-    const queue = this.#queues.get(connection) ?? { connection, requests: [], allowance: 0 }
-    if (!this.#queues.has(connection)) {
-      this.#queues.set(connection, queue)
-      connection.socket.on('close', () => this.#queues.delete(connection))
-      connection.socket.on('drain', () => this.#sendQueuedBlocks(queue))
+    const queue = this.queues.get(connection) ?? { connection, requests: [], allowance: 0 }
+    if (!this.queues.has(connection)) {
+      this.queues.set(connection, queue)
+      connection.socket.on('close', () => this.queues.delete(connection))
+      connection.socket.on('drain', () => this.sendQueuedBlocks(queue))
     }
     queue.requests.push({
       piece: body.readUInt32BE(0),
@@ -38,33 +38,33 @@ export class BlockServer {
       length: body.readUInt32BE(8),
     })
     // Schedule one flush for all requests that arrived together.
-    if (queue.requests.length === 1 && !Number.isFinite(this.#bytesPerSecond))
-      setImmediate(() => this.#sendQueuedBlocks(queue))
+    if (queue.requests.length === 1 && !Number.isFinite(this.bytesPerSecond))
+      setImmediate(() => this.sendQueuedBlocks(queue))
   }
 
-  #tick(): void {
-    for (const queue of this.#queues.values()) {
-      const more = (this.#bytesPerSecond * TICK_MS) / 1000
+  private tick(): void {
+    for (const queue of this.queues.values()) {
+      const more = (this.bytesPerSecond * TICK_MS) / 1000
       queue.allowance = Math.min(queue.allowance + more, 4 * more + 16_384)
       while (queue.requests.length > 0 && queue.allowance >= queue.requests[0]!.length) {
         queue.allowance -= queue.requests[0]!.length
-        this.#send(queue.connection, queue.requests.shift()!)
+        this.send(queue.connection, queue.requests.shift()!)
       }
     }
   }
 
-  #sendQueuedBlocks(queue: RequestQueue): void {
-    if (Number.isFinite(this.#bytesPerSecond)) return
+  private sendQueuedBlocks(queue: RequestQueue): void {
+    if (Number.isFinite(this.bytesPerSecond)) return
     while (queue.requests.length > 0 && queue.connection.idle && queue.connection.alive) {
       queue.connection.socket.cork()
-      for (const request of queue.requests.splice(0, BLOCKS_PER_WRITE)) this.#send(queue.connection, request)
+      for (const request of queue.requests.splice(0, BLOCKS_PER_WRITE)) this.send(queue.connection, request)
       queue.connection.socket.uncork()
     }
   }
 
-  #send(line: PeerConnection, { piece, begin, length }: Request): void {
+  private send(line: PeerConnection, { piece, begin, length }: Request): void {
     const from = piece * line.target.pieceBytes + begin
-    const block = this.#transform(line.target.content.subarray(from, from + length), this.#servedBlockCount++)
+    const block = this.transform(line.target.content.subarray(from, from + length), this.servedBlockCount++)
     line.send(PIECE, encodeUint32s(piece, begin), block)
   }
 }
