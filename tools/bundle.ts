@@ -8,8 +8,8 @@
 
 import { closeSync, fsyncSync, openSync, statSync } from 'node:fs'
 import { dirname, isAbsolute, join, relative, sep } from 'node:path'
+import { fileStamp } from '@skep/runtime/startup/bundle-cache.ts'
 import { type OutputOptions, type Plugin, rolldown } from 'rolldown'
-import { fileStamp } from '../lib/runtime/startup/bundle-cache.ts'
 
 /** Packages that load native code. A bundle imports them from node_modules. */
 export const NATIVE_PACKAGES = ['classic-level', 'koffi']

@@ -3,8 +3,8 @@
 // download pauses until a retry succeeds.
 
 import { limitConcurrency, sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
-import { unpaddedPieceBytes } from '../../lib/wire/bittorrent/contents.ts'
-import { LEAF_BYTES } from '../../lib/wire/bittorrent/merkle.ts'
+import { unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
+import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { countSetBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
 import { describeDiskError } from './fs/free-space.ts'
 import { FileChangedError } from './guard/errors.ts'

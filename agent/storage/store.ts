@@ -2,7 +2,7 @@
 // `TorrentStore`.
 
 import { readFile } from 'node:fs/promises'
-import type { Contents } from '../../lib/wire/bittorrent/contents.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { bitfieldByteLength, countSetBits } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
 import { replaceFileAtomically } from './fs/atomic-write.ts'

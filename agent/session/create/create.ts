@@ -3,8 +3,8 @@
 
 import { access, constants } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { NODE_BYTES } from '../../../lib/wire/bittorrent/merkle.ts'
-import { type Metainfo, readMetainfo } from '../../../lib/wire/bittorrent/metainfo.ts'
+import { NODE_BYTES } from '@skep/wire/bittorrent/merkle.ts'
+import { type Metainfo, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { statRegularFiles } from '../../storage/fs/file-state.ts'
 import { FileHandleCache } from '../../storage/fs/handles.ts'
 import { FileLayout } from '../../storage/fs/layout.ts'

@@ -1,15 +1,15 @@
 // Encodes a new .torrent file (BEP 3, 12, 19, 27, 47 and 52) from precomputed hashes. The layout matches
 // libtorrent and mktorrent, so the same files get the same info-hash with any of these tools.
 
-import { type Encodable, encode, latin1 } from '../../../lib/wire/bittorrent/bencode.ts'
-import { type ContentFile, type Contents, METAINFO_LIMITS } from '../../../lib/wire/bittorrent/contents.ts'
+import { type Encodable, encode, latin1 } from '@skep/wire/bittorrent/bencode.ts'
+import { type ContentFile, type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import {
   LEAF_BYTES,
   merkleRoot,
   NODE_BYTES,
   treeHeightFor,
   treeWidthFor,
-} from '../../../lib/wire/bittorrent/merkle.ts'
+} from '@skep/wire/bittorrent/merkle.ts'
 import { hash } from '../../storage/io/hashing/hash.ts'
 import type { SourceFile } from './files.ts'
 

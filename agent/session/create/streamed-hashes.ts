@@ -3,8 +3,8 @@
 
 import { createHash, type Hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
-import { LEAF_BYTES, merkleRoot, NODE_BYTES, treeWidthFor } from '../../../lib/wire/bittorrent/merkle.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { LEAF_BYTES, merkleRoot, NODE_BYTES, treeWidthFor } from '@skep/wire/bittorrent/merkle.ts'
 import { FileLayout } from '../../storage/fs/layout.ts'
 import { hash, hashLeaves } from '../../storage/io/hashing/hash.ts'
 import { defaultPieceLengthFor, findPieceLengthError, layOutFiles, type TorrentVersion } from './info.ts'

@@ -1,6 +1,6 @@
 // Maps ranges of a torrent's byte stream to ranges within its files. It does no I/O.
 
-import { type Contents, fileAt, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
+import { type Contents, fileAt, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 
 /** The part of a requested range that lies within one file. */

@@ -5,7 +5,7 @@ import { existsSync, readdirSync } from 'node:fs'
 import { join, posix, win32 } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { SharedDiskResources } from '../io/disk.ts'
 import {
   BLOCK_BYTES,

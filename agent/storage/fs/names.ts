@@ -6,8 +6,8 @@
 // - the target file system may need more changes (`FileNameRules`);
 // - if two files get the same path, the later one is numbered: `a (2).txt`.
 
-import type { ContentLayout } from '../../../lib/wire/agent/control.ts'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
+import type { ContentLayout } from '@skep/wire/agent/control.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 
 /** What a file system requires of names. */
 export type FileNameRules = {

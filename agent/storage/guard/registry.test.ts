@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Random } from '@skep/testing/sim/random.ts'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { SharedDiskResources } from '../io/disk.ts'
 import { renameTorrentFile } from '../ownership/move.ts'
 import {

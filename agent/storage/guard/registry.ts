@@ -4,7 +4,7 @@
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import {
   directoryIdOf,
   type FileState,

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { test } from 'node:test'
-import { LEAF_BYTES, leavesOf, merkleRoot } from '../../../lib/wire/bittorrent/merkle.ts'
+import { LEAF_BYTES, leavesOf, merkleRoot } from '@skep/wire/bittorrent/merkle.ts'
 import { merkleDigest } from './digest.ts'
 
 test('verifies a piece against its Merkle root for any number of leaves per update and detects a flipped bit', async () => {

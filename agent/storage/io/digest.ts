@@ -3,8 +3,8 @@
 
 import { createHash, type Hash } from 'node:crypto'
 import { type HashInputChunks, optimalLaneCount } from '@skep/native/multi-buffer.ts'
-import { type Contents, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
-import { LEAF_BYTES, merkleRoot, treeHeightFor, treeWidthFor } from '../../../lib/wire/bittorrent/merkle.ts'
+import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
+import { LEAF_BYTES, merkleRoot, treeHeightFor, treeWidthFor } from '@skep/wire/bittorrent/merkle.ts'
 import type { PieceRoots } from '../../torrent/state/piece-layers.ts'
 import type { HashBatcher } from './hashing/batcher.ts'
 import { hash, hashLeaves } from './hashing/hash.ts'

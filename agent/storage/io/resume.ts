@@ -8,8 +8,8 @@
 //                and optionally doubt
 
 import { crc32 } from 'node:zlib'
-import { type Bencode, decode, type Encodable, encode } from '../../../lib/wire/bittorrent/bencode.ts'
-import { type Contents, pieceBytes } from '../../../lib/wire/bittorrent/contents.ts'
+import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
+import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { isValidBitfield } from '../../torrent/state/bitfield.ts'
 import { FileStatSnapshot, WORDS_PER_FILE } from '../fs/file-state.ts'
 

@@ -2,7 +2,7 @@
 // takes over that client's files as if it had downloaded them itself. It reads only file metadata.
 
 import { join } from 'node:path'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { clearBit, countSetBits, hasBit } from '../../torrent/state/bitfield.ts'
 import { errnoError, type FileState, statRegularFiles } from '../fs/file-state.ts'
 import { FileLayout } from '../fs/layout.ts'

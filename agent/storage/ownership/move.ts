@@ -5,7 +5,7 @@
 import { constants } from 'node:fs'
 import { access, stat, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
-import type { KeptFile } from '../../../lib/wire/agent/control.ts'
+import type { KeptFile } from '@skep/wire/agent/control.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { fsyncDirectory } from '../fs/atomic-write.ts'
 import {

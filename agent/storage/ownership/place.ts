@@ -4,8 +4,8 @@
 import { constants } from 'node:fs'
 import { join, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ContentLayout } from '../../../lib/wire/agent/control.ts'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
+import type { ContentLayout } from '@skep/wire/agent/control.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryIdOf,

@@ -2,7 +2,7 @@
 
 import { realpath } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import type { KeptFile } from '../../../lib/wire/agent/control.ts'
+import type { KeptFile } from '@skep/wire/agent/control.ts'
 import { directoryIdOf, type FileState, leadsThroughLink } from '../fs/file-state.ts'
 import { type FileLocation, isWritableRole } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'

@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after } from 'node:test'
-import type { Contents } from '../../../lib/wire/bittorrent/contents.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { SharedDiskResources } from '../io/disk.ts'
 import type { StoreEvents, TorrentStore } from '../store.ts'
 

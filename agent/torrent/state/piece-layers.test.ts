@@ -3,15 +3,9 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { test } from 'node:test'
-import { encode, latin1 } from '../../../lib/wire/bittorrent/bencode.ts'
-import { type Hash, readContents } from '../../../lib/wire/bittorrent/contents.ts'
-import {
-  LEAF_BYTES,
-  leavesOf,
-  merkleRoot,
-  NODE_BYTES,
-  treeWidthFor,
-} from '../../../lib/wire/bittorrent/merkle.ts'
+import { encode, latin1 } from '@skep/wire/bittorrent/bencode.ts'
+import { type Hash, readContents } from '@skep/wire/bittorrent/contents.ts'
+import { LEAF_BYTES, leavesOf, merkleRoot, NODE_BYTES, treeWidthFor } from '@skep/wire/bittorrent/merkle.ts'
 import { PieceRoots } from './piece-layers.ts'
 
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()

@@ -2,8 +2,8 @@
 // from the .torrent file or, for a magnet link, from peers. Rejects hashes that do not lead to the file's
 // root.
 
-import { latin1 } from '../../../lib/wire/bittorrent/bencode.ts'
-import { type Contents, fileAt, type Hash } from '../../../lib/wire/bittorrent/contents.ts'
+import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
+import { type Contents, fileAt, type Hash } from '@skep/wire/bittorrent/contents.ts'
 import {
   buildHashesResponse,
   buildLayersFrom,
@@ -16,7 +16,7 @@ import {
   treeWidthFor,
   uncleHashCount,
   verifyProof,
-} from '../../../lib/wire/bittorrent/merkle.ts'
+} from '@skep/wire/bittorrent/merkle.ts'
 
 /** Number of hashes per request, as in other clients. */
 const HASHES_PER_REQUEST = 512

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { LEAF_BYTES, leavesOf, merkleRoot } from '../../../../lib/wire/bittorrent/merkle.ts'
+import { LEAF_BYTES, leavesOf, merkleRoot } from '@skep/wire/bittorrent/merkle.ts'
 import { hashLeaves } from './hash.ts'
 import { HASH_BYTES_BY_KIND, type HashKind, runHashJob } from './job.ts'
 

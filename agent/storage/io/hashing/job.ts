@@ -4,7 +4,7 @@
 import { createHash, type Hash } from 'node:crypto'
 import { readSync } from 'node:fs'
 import { hashMany, optimalLaneCount } from '@skep/native/multi-buffer.ts'
-import { merkleRoot, NODE_BYTES, treeWidthFor } from '../../../../lib/wire/bittorrent/merkle.ts'
+import { merkleRoot, NODE_BYTES, treeWidthFor } from '@skep/wire/bittorrent/merkle.ts'
 import { hash, hashLeaves } from './hash.ts'
 
 export type HashJob = {
